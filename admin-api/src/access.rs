@@ -26,16 +26,16 @@ use subtle::ConstantTimeEq;
 
 use crate::audit::Caller;
 use crate::body::BODY_MAX;
-use crate::listener::Line;
+use crate::listener::ConnectionState;
 use crate::session::is_same_origin;
 use crate::tokens::{Grant, Role};
 use crate::{App, Problem, console};
 
 /// How long a request may take.
-const REQUEST_MAX: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum concurrent requests, excluding probes. It is below the connection limit, so that an idle
 /// connection can always be evicted for a new one.
-pub(crate) const ANSWERING_MAX: usize = 32;
+pub(crate) const IN_FLIGHT_MAX: usize = 32;
 /// Minimum token length in bytes.
 pub const TOKEN_LEN_MIN: usize = 16;
 /// Maximum token length in bytes.
@@ -72,12 +72,12 @@ impl Token {
     }
 
     /// Whether `shown` equals the token. The time taken depends only on the length of `shown`.
-    pub(crate) fn is(&self, shown: &str) -> bool {
+    pub(crate) fn matches(&self, presented: &str) -> bool {
         // `ct_eq` returns early on slices of different lengths, which would reveal the token's
         // length. Repeat or truncate the token to the length of `shown` first.
-        let resized: Vec<u8> = self.0.bytes().cycle().take(shown.len()).collect();
-        let same_length = self.0.len().ct_eq(&shown.len());
-        (same_length & resized.ct_eq(shown.as_bytes())).into()
+        let resized: Vec<u8> = self.0.bytes().cycle().take(presented.len()).collect();
+        let same_length = self.0.len().ct_eq(&presented.len());
+        (same_length & resized.ct_eq(presented.as_bytes())).into()
     }
 }
 
@@ -86,46 +86,47 @@ impl Token {
 pub(crate) struct Trusted(pub(crate) bool);
 
 /// Middleware for startup: sets [`Trusted`] on each request, and rejects none.
-pub(crate) async fn know(
+pub(crate) async fn mark_trusted(
     State(token): State<Option<Token>>,
     mut request: Request,
     next: Next,
 ) -> Response {
     let trusted = match &token {
-        Some(token) => bearer(&request).is_some_and(|shown| token.is(shown)),
-        None => foreign(&request).is_none(),
+        Some(token) => bearer(&request).is_some_and(|presented| token.matches(presented)),
+        None => reject_foreign_host(&request).is_none(),
     };
     request.extensions_mut().insert(Trusted(trusted));
     next.run(request).await
 }
 
 /// The access that the bearer token or the session of a request gives. Logs an invalid token.
-fn grant(app: &App, request: &Request, caller: Option<&Caller>) -> Option<(Grant, Proof)> {
+fn grant(app: &App, request: &Request, caller: Option<&Caller>) -> Option<(Grant, Credential)> {
     let (tokens, now_ms) = (app.tokens.as_ref()?, app.txns.now_ms());
-    if let Some(shown) = bearer(request) {
-        if let Some(grant) = tokens.grant(shown) {
-            return Some((grant, Proof::Bearer));
+    if let Some(presented) = bearer(request) {
+        if let Some(grant) = tokens.grant(presented) {
+            return Some((grant, Credential::Bearer));
         }
-        let who = caller.map(|it| it.address.to_string());
-        (app.wrong_bearers).log(now_ms, "an admin request", who.as_deref());
+        let address = caller.map(|it| it.address.to_string());
+        (app.invalid_bearer_log).log(now_ms, "an admin request", address.as_deref());
     }
     let grant = app.sessions.grant(request.headers(), now_ms)?;
-    Some((grant, Proof::Cookie))
+    Some((grant, Credential::Cookie))
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Proof {
+enum Credential {
     Bearer,
     Cookie,
 }
 
 /// Why a request is rejected; `None` if it is allowed.
-fn refusal(app: &App, request: &Request, shown: Option<(Role, Proof)>) -> Option<Problem> {
+fn rejection(app: &App, request: &Request, auth: Option<(Role, Credential)>) -> Option<Problem> {
     let (path, headers) = (request.uri().path(), request.headers());
     let is_public = console::is_public(path);
-    let is_action = !request.method().is_safe() && !is_public && path != console::sign_in::OUT;
-    let is_from_browser = match shown {
-        Some((Role::Admin, Proof::Bearer)) => return None,
+    let is_action =
+        !request.method().is_safe() && !is_public && path != console::sign_in::SIGN_OUT_PATH;
+    let is_from_browser = match auth {
+        Some((Role::Admin, Credential::Bearer)) => return None,
         Some((Role::Reader, _)) if is_action => {
             return Some(Problem::forbidden(
                 "a read-only token cannot change anything",
@@ -134,7 +135,7 @@ fn refusal(app: &App, request: &Request, shown: Option<(Role, Proof)>) -> Option
         Some(_) => true,
         None if app.tokens.is_some() && is_public => true,
         None if app.tokens.is_some() => return Some(Problem::unauthorized()),
-        None => match foreign(request) {
+        None => match reject_foreign_host(request) {
             Some(problem) => return Some(problem),
             None if app.is_restricted && is_action => {
                 return Some(Problem::forbidden(
@@ -154,16 +155,18 @@ fn refusal(app: &App, request: &Request, shown: Option<(Role, Proof)>) -> Option
 /// timeout.
 pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Next) -> Response {
     let probe = matches!(request.uri().path(), "/livez" | "/readyz");
-    let known = request.extensions().get::<ConnectInfo<Caller>>();
-    let caller = known.map(|ConnectInfo(caller)| caller);
-    let line = caller.map(|caller| Arc::clone(&caller.line));
+    let connect_info = request.extensions().get::<ConnectInfo<Caller>>();
+    let caller = connect_info.map(|ConnectInfo(caller)| caller);
+    let connection = caller.map(|caller| Arc::clone(&caller.connection));
     let granted = grant(&app, &request, caller);
-    let shown = granted.as_ref().map(|(grant, proof)| (grant.role, *proof));
-    let refused = refusal(&app, &request, shown);
-    let trusted = Trusted(refused.is_none());
-    if let Some(problem) = refused.filter(|_| !probe) {
+    let auth = granted
+        .as_ref()
+        .map(|(grant, credential)| (grant.role, *credential));
+    let rejected = rejection(&app, &request, auth);
+    let trusted = Trusted(rejected.is_none());
+    if let Some(problem) = rejected.filter(|_| !probe) {
         // The body is not read, so stop the timer for the request's arrival.
-        drop(line.as_ref().map(Line::answer));
+        drop(connection.as_ref().map(ConnectionState::begin_request));
         if problem.status() == 401 && console::is_navigation(&request) {
             return console::sign_in::required(&request);
         }
@@ -173,26 +176,26 @@ pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Ne
     if let Some((grant, _)) = granted {
         request.extensions_mut().insert(grant);
     }
-    let places = Arc::clone(&app.answering);
-    let answered = async {
-        let request = whole(request).await?;
-        let _answering = line.as_ref().map(Line::answer);
-        let _place = match places.try_acquire() {
-            Ok(place) => Some(place),
+    let permits = Arc::clone(&app.request_permits);
+    let result = async {
+        let request = buffer_body(request).await?;
+        let _in_flight = connection.as_ref().map(ConnectionState::begin_request);
+        let _permit = match permits.try_acquire() {
+            Ok(permit) => Some(permit),
             Err(_) if probe => None,
             Err(_) => return Err(Problem::later("too many concurrent requests; retry later")),
         };
         Ok(next.run(request).await)
     };
-    let late = app.txns.sleep(REQUEST_MAX);
-    let answered = tokio::select! {
+    let timeout = app.txns.sleep(REQUEST_TIMEOUT);
+    let result = tokio::select! {
         biased;
-        answered = answered => answered,
-        () = late => Err(Problem::later(
+        result = result => result,
+        () = timeout => Err(Problem::later(
             "the request timed out after 30 s; an action that it started may still complete",
         )),
     };
-    let mut response = answered.unwrap_or_else(Problem::into_response);
+    let mut response = result.unwrap_or_else(Problem::into_response);
     // Responses are snapshots and may be confidential.
     let no_store = HeaderValue::from_static("no-store");
     response.headers_mut().insert(CACHE_CONTROL, no_store);
@@ -200,7 +203,7 @@ pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Ne
 }
 
 /// Buffers the whole body. Until then, the connection counts as waiting for its client.
-async fn whole(request: Request) -> Result<Request, Problem> {
+async fn buffer_body(request: Request) -> Result<Request, Problem> {
     let (parts, body) = request.into_parts();
     // Reject an oversized Content-Length without reading the body.
     if body.size_hint().lower() > BODY_MAX as u64 {
@@ -213,14 +216,16 @@ async fn whole(request: Request) -> Result<Request, Problem> {
 
 fn bearer(request: &Request) -> Option<&str> {
     let header = request.headers().get(AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, shown) = header.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| shown.trim())
+    let (scheme, presented) = header.split_once(' ')?;
+    scheme
+        .eq_ignore_ascii_case("bearer")
+        .then(|| presented.trim())
 }
 
 /// Rejects a request whose Host header is not loopback, to prevent DNS rebinding.
-fn foreign(request: &Request) -> Option<Problem> {
-    let named = request.headers().get(HOST)?;
-    let host = named
+fn reject_foreign_host(request: &Request) -> Option<Problem> {
+    let header = request.headers().get(HOST)?;
+    let host = header
         .to_str()
         .ok()
         .filter(|text| !text.contains('@'))
@@ -247,9 +252,9 @@ mod tests {
     fn only_the_exact_token_matches() {
         let text = "0123456789abcdef";
         let token = Token::new(text).unwrap();
-        assert!(token.is(text));
+        assert!(token.matches(text));
         for wrong in ["", &text[..15], &text.repeat(2), "0123456789abcdeF"] {
-            assert!(!token.is(wrong), "{wrong:?}");
+            assert!(!token.matches(wrong), "{wrong:?}");
         }
     }
 }

@@ -12,7 +12,7 @@ use coordinator::volume::format::rfc3339;
 use parking_lot::Mutex;
 
 use crate::forward::OnBehalfOf;
-use crate::listener::{Bounded, Line};
+use crate::listener::{BoundedListener, ConnectionState};
 use crate::model::AuditEntry;
 
 /// Maximum entries kept in memory.
@@ -22,14 +22,14 @@ const KEPT_MAX: usize = 1000;
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     pub(crate) address: SocketAddr,
-    pub(crate) line: Arc<Line>,
+    pub(crate) connection: Arc<ConnectionState>,
 }
 
-impl Connected<IncomingStream<'_, Bounded>> for Caller {
-    fn connect_info(stream: IncomingStream<'_, Bounded>) -> Self {
+impl Connected<IncomingStream<'_, BoundedListener>> for Caller {
+    fn connect_info(stream: IncomingStream<'_, BoundedListener>) -> Self {
         Self {
             address: *stream.remote_addr(),
-            line: Arc::clone(stream.io().line()),
+            connection: Arc::clone(stream.io().state()),
         }
     }
 }
@@ -39,13 +39,13 @@ pub(crate) fn caller(parts: &Parts) -> Option<String> {
     if let Some(OnBehalfOf(client)) = parts.extensions.get() {
         return client.clone();
     }
-    let known = parts.extensions.get::<ConnectInfo<Caller>>();
-    known.map(|ConnectInfo(caller)| caller.address.to_string())
+    let connect_info = parts.extensions.get::<ConnectInfo<Caller>>();
+    connect_info.map(|ConnectInfo(caller)| caller.address.to_string())
 }
 
 /// The details of an audited request.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Act {
+pub(crate) struct AuditedRequest {
     pub(crate) who: Option<String>,
     pub(crate) action: &'static str,
     pub(crate) target: Option<String>,
@@ -59,7 +59,7 @@ pub(crate) struct Act {
 pub(crate) enum Effect {
     Changed,
     /// A dry run, or a rejected request.
-    Nothing,
+    Unchanged,
     /// The change may or may not have been written.
     Unknown,
 }
@@ -68,7 +68,7 @@ impl Effect {
     fn text(self) -> &'static str {
         match self {
             Self::Changed => "admin request changed state",
-            Self::Nothing => "admin request made no change",
+            Self::Unchanged => "admin request made no change",
             Self::Unknown => "admin request may have changed state",
         }
     }
@@ -80,12 +80,19 @@ pub(crate) struct AuditLog(Mutex<(u64, VecDeque<AuditEntry>)>);
 
 impl AuditLog {
     /// Records and logs the outcome of a request.
-    pub(crate) fn note(&self, now_ms: i64, act: Act, effect: Effect, status: u16, outcome: &str) {
+    pub(crate) fn record(
+        &self,
+        now_ms: i64,
+        request: AuditedRequest,
+        effect: Effect,
+        status: u16,
+        outcome: &str,
+    ) {
         tracing::info!(
-            action = act.action,
-            who = act.who.as_deref().unwrap_or("unknown"),
-            target_of_it = act.target.as_deref().unwrap_or("-"),
-            reason = act.reason.as_deref().unwrap_or("-"),
+            action = request.action,
+            who = request.who.as_deref().unwrap_or("unknown"),
+            target_of_it = request.target.as_deref().unwrap_or("-"),
+            reason = request.reason.as_deref().unwrap_or("-"),
             status,
             outcome,
             "{}",
@@ -99,23 +106,23 @@ impl AuditLog {
             broker: None,
             at: rfc3339(now_ms),
             at_ms: now_ms,
-            who: act.who,
-            action: act.action.into(),
-            target: act.target,
-            reason: act.reason,
+            who: request.who,
+            action: request.action.into(),
+            target: request.target,
+            reason: request.reason,
             status,
             outcome: outcome.to_owned(),
-            before: act.before,
-            after: act.after,
+            before: request.before,
+            after: request.after,
         });
         entries.truncate(KEPT_MAX);
     }
 
     /// Visits the entries, newest first. Returns how many older ones have been dropped.
-    pub(crate) fn visit(&self, look: impl FnMut(&AuditEntry)) -> u64 {
+    pub(crate) fn visit(&self, visitor: impl FnMut(&AuditEntry)) -> u64 {
         let log = self.0.lock();
         let (seq, entries) = &*log;
-        entries.iter().for_each(look);
+        entries.iter().for_each(visitor);
         let kept = u64::try_from(entries.len()).unwrap_or(u64::MAX);
         seq.saturating_sub(kept)
     }

@@ -26,10 +26,12 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
         let (parts, body) = request.into_parts();
-        let named = parts.headers.get(CONTENT_TYPE);
-        let named = named.and_then(|value| value.to_str().ok()).unwrap_or("");
-        let essence = named.split(';').next().unwrap_or_default().trim();
-        if !essence.eq_ignore_ascii_case("application/json") {
+        let content_type = parts.headers.get(CONTENT_TYPE);
+        let content_type = content_type
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or("");
+        let media_type = content_type.split(';').next().unwrap_or_default().trim();
+        if !media_type.eq_ignore_ascii_case("application/json") {
             return Err(Problem::unsupported_media());
         }
         let bytes: Bytes = to_bytes(body, BODY_MAX)
@@ -47,14 +49,14 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
 }
 
 /// Validates a reason for the audit log. A blank one counts as absent.
-pub(crate) fn reason(given: Option<String>) -> Result<Option<String>, Problem> {
+pub(crate) fn validate_reason(given: Option<String>) -> Result<Option<String>, Problem> {
     let given = given.filter(|reason| !reason.trim().is_empty());
     if given
         .as_ref()
         .is_some_and(|reason| reason.len() > REASON_MAX)
     {
-        let allowed = format!("must be at most {REASON_MAX} bytes");
-        return Err(Problem::invalid("reason", allowed));
+        let message = format!("must be at most {REASON_MAX} bytes");
+        return Err(Problem::invalid("reason", message));
     }
     Ok(given)
 }

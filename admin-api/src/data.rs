@@ -99,9 +99,9 @@ impl dyn DataViews + '_ {
 
 /// The available partitions of some topics, each in order.
 #[derive(Debug, Default)]
-pub(crate) struct Ends(pub(crate) BTreeMap<String, Vec<LedPartition>>);
+pub(crate) struct TopicOffsets(pub(crate) BTreeMap<String, Vec<LedPartition>>);
 
-impl Ends {
+impl TopicOffsets {
     pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&LedPartition> {
         let all = self.0.get(topic)?;
         all.get(
@@ -111,7 +111,7 @@ impl Ends {
     }
 
     /// The partitions that this broker leads.
-    pub(crate) fn own(app: &App, topics: impl IntoIterator<Item = String>) -> Self {
+    pub(crate) fn local(app: &App, topics: impl IntoIterator<Item = String>) -> Self {
         let led = topics.into_iter().map(|topic| {
             let mut led = app.txns.data().led(&topic);
             for partition in &mut led {
@@ -123,31 +123,32 @@ impl Ends {
     }
 
     /// Queries every leader.
-    pub(crate) async fn of(app: &App, topics: BTreeSet<String>) -> Result<Self, Problem> {
+    pub(crate) async fn fetch(app: &App, topics: BTreeSet<String>) -> Result<Self, Problem> {
         if topics.is_empty() {
             return Ok(Self::default());
         }
-        let others = app.ask_others::<BTreeMap<String, Vec<_>>>(Query::Ends(topics.clone()));
-        let (own, (parts, _)) = tokio::join!(app.beside(|app| Self::own(app, topics)), others);
-        let mut ends = own?;
-        for (topic, theirs) in parts.into_iter().flatten() {
-            let all = ends.0.entry(topic).or_default();
-            all.extend(theirs);
+        let others = app.query_peers::<BTreeMap<String, Vec<_>>>(Query::Ends(topics.clone()));
+        let (local, (parts, _)) =
+            tokio::join!(app.run_blocking(|app| Self::local(app, topics)), others);
+        let mut offsets = local?;
+        for (topic, remote) in parts.into_iter().flatten() {
+            let all = offsets.0.entry(topic).or_default();
+            all.extend(remote);
             // Two brokers can report a partition that has just moved.
             all.sort_by_key(|it| (it.partition, -it.high_watermark));
             all.dedup_by_key(|it| it.partition);
         }
-        Ok(ends)
+        Ok(offsets)
     }
 }
 
 impl App {
     pub(crate) fn hides_contents(&self) -> bool {
-        self.is_restricted || !self.enables("admin.record.contents.enable")
+        self.is_restricted || !self.is_enabled("admin.record.contents.enable")
     }
 
     /// The value of a boolean config that is true by default.
-    pub(crate) fn enables(&self, key: &str) -> bool {
+    pub(crate) fn is_enabled(&self, key: &str) -> bool {
         let value = self.txns.data().setting(key);
         value.is_none_or(|value| value.eq_ignore_ascii_case("true"))
     }

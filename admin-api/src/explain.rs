@@ -14,17 +14,17 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    LsoView, Next, OpenTxn, Remedy, SlotGapView, Source, age, client_of, next, shown_state,
+    LsoView, Next, OpenTxn, Remedy, SlotGapView, Source, age, client_of, next_step, reported_state,
 };
 use crate::peers::Query;
-use crate::remedy::{Target, remedies, sentence};
+use crate::remedy::{Target, describe_holder, remedies};
 use crate::views::{NoPartition, PartitionView, TxnViews};
 use crate::{App, Problem};
 
 /// Maximum open transactions examined per partition. The rest are only counted.
 const OPEN_MAX: usize = 1000;
 /// Maximum rechecks of partitions that change while they are examined.
-const LOOKS_MAX: usize = 3;
+const RECHECKS_MAX: usize = 3;
 
 /// The characters to percent-encode in a path segment: all but the unreserved ones.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
@@ -34,13 +34,13 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 
 /// Percent-encodes `text` as a URL path segment.
-pub(crate) fn segment(text: &str) -> String {
+pub(crate) fn encode_segment(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT).collect()
 }
 
 /// A transaction that is open on a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Open {
+pub(crate) struct OpenTxnState {
     pub(crate) pid: i64,
     pub(crate) first_offset: i64,
     epoch: i16,
@@ -50,30 +50,30 @@ pub(crate) struct Open {
 
 /// A snapshot of a partition's offsets and open transactions.
 #[derive(Debug, Clone)]
-pub(crate) struct Looked {
+pub(crate) struct PartitionSnapshot {
     pub(crate) topic: String,
     pub(crate) partition: i32,
     pub(crate) view: PartitionView,
     /// Sorted by first offset.
-    pub(crate) open: Vec<Open>,
-    pub(crate) count: usize,
+    pub(crate) open: Vec<OpenTxnState>,
+    pub(crate) open_count: usize,
     /// No coordinator here knows the transactions of a mirror topic, and they do not hang.
     is_mirror: bool,
 }
 
-impl Looked {
-    pub(crate) fn at(
+impl PartitionSnapshot {
+    pub(crate) fn read(
         views: &dyn TxnViews,
         topic: &str,
         partition: i32,
     ) -> Result<Self, NoPartition> {
-        let (mut open, mut count) = (Vec::new(), 0);
+        let (mut open, mut open_count) = (Vec::new(), 0);
         let view = views.partition(topic, partition, &mut |producers| {
-            count = producers.open_txns().count();
+            open_count = producers.open_txns().count();
             let first = producers.open_txns().take(OPEN_MAX);
             open.extend(first.filter_map(|(first_offset, pid)| {
                 let entry = producers.producer(pid)?;
-                Some(Open {
+                Some(OpenTxnState {
                     pid: pid.0,
                     first_offset,
                     epoch: entry.epoch.0,
@@ -87,14 +87,15 @@ impl Looked {
             partition,
             view,
             open,
-            count,
+            open_count,
             is_mirror: views.data().is_mirror(topic),
         })
     }
 
     /// Whether this snapshot has the transaction open.
-    fn has(&self, one: &Open) -> bool {
-        let same = |open: &Open| (open.pid, open.first_offset) == (one.pid, one.first_offset);
+    fn has_open(&self, txn: &OpenTxnState) -> bool {
+        let same =
+            |open: &OpenTxnState| (open.pid, open.first_offset) == (txn.pid, txn.first_offset);
         self.open.iter().any(same)
     }
 }
@@ -128,7 +129,7 @@ impl From<Entry> for TxnEntryFile {
 
 /// The coordinators' state for the producers of open transactions.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Known {
+pub(crate) struct CoordinatorState {
     owners: BTreeMap<i64, Owner>,
     missing_slots: Vec<SlotGapView>,
     /// The partitions kept changing while they were examined.
@@ -136,60 +137,60 @@ pub(crate) struct Known {
     is_unsure: bool,
 }
 
-impl Known {
+impl CoordinatorState {
     /// Queries every coordinator of the cluster.
-    async fn of(app: &App, looks: &[Looked]) -> Result<Self, Problem> {
-        let open = looks.iter().flat_map(|look| &look.open);
-        let wanted: BTreeSet<i64> = open.map(|one| one.pid).collect();
-        if wanted.is_empty() {
+    async fn fetch(app: &App, snapshots: &[PartitionSnapshot]) -> Result<Self, Problem> {
+        let open = snapshots.iter().flat_map(|snapshot| &snapshot.open);
+        let pids: BTreeSet<i64> = open.map(|txn| txn.pid).collect();
+        if pids.is_empty() {
             return Ok(Self::default());
         }
-        let (parts, _) = app.ask_others::<Self>(Query::Owners(wanted.clone())).await;
-        let mut known = app.beside(move |app| Self::own(app, &wanted)).await?;
+        let (parts, _) = app.query_peers::<Self>(Query::Owners(pids.clone())).await;
+        let mut coordinators = app.run_blocking(move |app| Self::local(app, &pids)).await?;
         for part in parts {
-            SlotGapView::merge(&mut known.missing_slots, &part.missing_slots);
+            SlotGapView::merge(&mut coordinators.missing_slots, &part.missing_slots);
             for (pid, owner) in part.owners {
                 // A slot that has just moved may be reported twice.
                 let age = |owner: &Owner| owner.entry.0.last_update_ms;
-                if known
+                if coordinators
                     .owners
                     .get(&pid)
                     .is_none_or(|other| age(other) < age(&owner))
                 {
-                    known.owners.insert(pid, owner);
+                    coordinators.owners.insert(pid, owner);
                 }
             }
         }
-        Ok(known)
+        Ok(coordinators)
     }
 
     /// Searches the active transactional ids of this broker, then all if a producer is missing.
-    pub(crate) fn own(app: &App, wanted: &BTreeSet<i64>) -> Self {
+    pub(crate) fn local(app: &App, pids: &BTreeSet<i64>) -> Self {
         let (views, mut found) = (&*app.txns, BTreeMap::new());
-        let note = |found: &mut BTreeMap<_, _>, id: &Arc<str>, entry: &TxnEntry| {
-            let owed = entry.owed.iter().map(|owed| owed.producer_id.0);
-            let before = entry.prev_pid.map(|pid| pid.0);
+        let record = |found: &mut BTreeMap<_, _>, id: &Arc<str>, entry: &TxnEntry| {
+            let pending = entry.owed.iter().map(|pending| pending.producer_id.0);
+            let previous_pid = entry.prev_pid.map(|pid| pid.0);
             // A match on the current producer ID wins over a previous ID or a pending marker.
-            for pid in owed.chain(before).filter(|pid| wanted.contains(pid)) {
+            for pid in pending.chain(previous_pid).filter(|pid| pids.contains(pid)) {
                 found
                     .entry(pid)
                     .or_insert_with(|| (id.clone(), entry.clone()));
             }
-            if wanted.contains(&entry.pid.0) {
+            if pids.contains(&entry.pid.0) {
                 found.insert(entry.pid.0, (id.clone(), entry.clone()));
             }
         };
-        let mut gaps = views.visit_active(&mut |id, entry| note(&mut found, id, entry));
-        if found.len() < wanted.len() {
+        let mut gaps = views.visit_active(&mut |id, entry| record(&mut found, id, entry));
+        if found.len() < pids.len() {
             found.clear();
-            gaps = views.visit(&mut |id, entry| note(&mut found, id, entry));
+            gaps = views.visit(&mut |id, entry| record(&mut found, id, entry));
         }
         let holds = views.holds();
         let owners = found.into_iter().map(|(pid, (id, entry))| {
             let held = holds.iter().find(|hold| hold.holds(Some(&id)));
             let owner = Owner {
                 id: id.to_string(),
-                next: next(views, &id, &entry, views.now_ms()),
+                next: next_step(views, &id, &entry, views.now_ms()),
                 held: held.map(|hold| hold.number),
                 entry: Entry(entry),
             };
@@ -202,39 +203,47 @@ impl Known {
         }
     }
 
-    /// Queries the coordinators until their state is consistent with `looks`, which it may refresh.
-    pub(crate) async fn settled(app: &App, looks: &mut [Looked]) -> Result<Self, Problem> {
-        let mut known = Self::of(app, looks).await?;
-        for _ in 0..LOOKS_MAX {
-            if !known.look_again(&*app.txns, looks) {
-                return Ok(known);
+    /// Queries the coordinators until their state is consistent with `snapshots`, which it may
+    /// refresh.
+    pub(crate) async fn fetch_consistent(
+        app: &App,
+        snapshots: &mut [PartitionSnapshot],
+    ) -> Result<Self, Problem> {
+        let mut coordinators = Self::fetch(app, snapshots).await?;
+        for _ in 0..RECHECKS_MAX {
+            if !coordinators.recheck(&*app.txns, snapshots) {
+                return Ok(coordinators);
             }
-            known = Self::of(app, looks).await?;
+            coordinators = Self::fetch(app, snapshots).await?;
         }
-        known.is_unsure = true;
-        Ok(known)
+        coordinators.is_unsure = true;
+        Ok(coordinators)
     }
 
     /// The remedies for a transaction that is open on a partition.
     pub(crate) fn remedies(
         &self,
         views: &dyn TxnViews,
-        look: &Looked,
+        snapshot: &PartitionSnapshot,
         txn: &OpenTxn,
     ) -> Vec<Remedy> {
         let target = Target {
             id: txn.transactional_id.as_deref(),
             producer_id: txn.producer_id,
             txn_seq: txn.txn_seq,
-            at: Some((&look.topic, look.partition, txn.first_offset)),
+            at: Some((&snapshot.topic, snapshot.partition, txn.first_offset)),
         };
         let held = self.owners.get(&txn.producer_id).and_then(|it| it.held);
         remedies(&txn.standing, &target, held, &views.kafka_address())
     }
 
     /// Classifies an open transaction by comparing it with its coordinator's state.
-    pub(crate) fn standing(&self, look: &Looked, open: &Open) -> &'static str {
-        if look.is_mirror {
+    pub(crate) fn standing(
+        &self,
+        snapshot: &PartitionSnapshot,
+        open: &OpenTxnState,
+    ) -> &'static str {
+        if snapshot.is_mirror {
             return "mirrored";
         }
         let Some(Entry(entry)) = self.owners.get(&open.pid).map(|owner| &owner.entry) else {
@@ -242,18 +251,18 @@ impl Known {
             return if is_sure { "hanging" } else { "unknown" };
         };
         let has = |partitions: &coordinator::machine::txn::TopicPartitions| {
-            let numbers = partitions.get(look.topic.as_str());
-            numbers.is_some_and(|numbers| numbers.contains(&look.partition))
+            let numbers = partitions.get(snapshot.topic.as_str());
+            numbers.is_some_and(|numbers| numbers.contains(&snapshot.partition))
         };
-        let owes = entry.owed.iter().any(|owed| {
-            let mut entries = owed.entries.values();
-            owed.producer_id.0 == open.pid && entries.any(|one| has(&one.partitions))
+        let is_queued = entry.owed.iter().any(|pending| {
+            let mut entries = pending.entries.values();
+            pending.producer_id.0 == open.pid && entries.any(|txn| has(&txn.partitions))
         });
-        let takes_part = entry.pid.0 == open.pid && has(&entry.partitions);
+        let is_participant = entry.pid.0 == open.pid && has(&entry.partitions);
         match entry.state {
-            _ if owes => "queued",
-            TxnState::Ongoing if takes_part => "ongoing",
-            TxnState::PrepareCommit | TxnState::PrepareAbort if takes_part => "deciding",
+            _ if is_queued => "queued",
+            TxnState::Ongoing if is_participant => "ongoing",
+            TxnState::PrepareCommit | TxnState::PrepareAbort if is_participant => "deciding",
             _ if self.is_unsure => "unknown",
             _ => "hanging",
         }
@@ -261,32 +270,38 @@ impl Known {
 
     /// Rereads the partitions that seem to have a hanging transaction. Returns whether one of those
     /// transactions has ended, in which case the coordinators must be queried again.
-    fn look_again(&self, views: &dyn TxnViews, looks: &mut [Looked]) -> bool {
-        let mut moved = false;
-        for look in looks {
-            let open = look.open.iter();
+    fn recheck(&self, views: &dyn TxnViews, snapshots: &mut [PartitionSnapshot]) -> bool {
+        let mut changed = false;
+        for snapshot in snapshots {
+            let open = snapshot.open.iter();
             let hanging: Vec<_> = open
-                .filter(|one| self.standing(look, one) == "hanging")
+                .filter(|txn| self.standing(snapshot, txn) == "hanging")
                 .copied()
                 .collect();
             if hanging.is_empty() {
                 continue;
             }
             // If the partition is now deleted or closed, keep its earlier snapshot.
-            let Ok(now) = Looked::at(views, &look.topic, look.partition) else {
+            let Ok(now) = PartitionSnapshot::read(views, &snapshot.topic, snapshot.partition)
+            else {
                 continue;
             };
-            if hanging.iter().any(|one| !now.has(one)) {
-                *look = now;
-                moved = true;
+            if hanging.iter().any(|txn| !now.has_open(txn)) {
+                *snapshot = now;
+                changed = true;
             }
         }
-        moved
+        changed
     }
 
-    pub(crate) fn open_txn(&self, look: &Looked, open: &Open, now_ms: i64) -> OpenTxn {
-        let standing = self.standing(look, open);
-        let owner = self.owners.get(&open.pid).filter(|_| !look.is_mirror);
+    pub(crate) fn open_txn(
+        &self,
+        snapshot: &PartitionSnapshot,
+        open: &OpenTxnState,
+        now_ms: i64,
+    ) -> OpenTxn {
+        let standing = self.standing(snapshot, open);
+        let owner = self.owners.get(&open.pid).filter(|_| !snapshot.is_mirror);
         let live = matches!(standing, "ongoing" | "deciding" | "queued");
         let next = match (owner, standing) {
             (Some(owner), _) if live => owner.next.clone(),
@@ -309,7 +324,7 @@ impl Known {
             standing: standing.into(),
             transactional_id: owner.map(|owner| owner.id.clone()),
             txn_seq: entry.map(|entry| entry.txn_seq),
-            state: owner.map(|owner| shown_state(&owner.entry.0).name().into()),
+            state: owner.map(|owner| reported_state(&owner.entry.0).name().into()),
             start_ms,
             start: start_ms.map(rfc3339),
             age_ms: start_ms.map(|start| age(start, now_ms)),
@@ -319,12 +334,12 @@ impl Known {
         }
     }
 
-    fn explained(&self, views: &dyn TxnViews, look: &Looked) -> LsoView {
+    fn lso_view(&self, views: &dyn TxnViews, snapshot: &PartitionSnapshot) -> LsoView {
         let source = Source::owner(views);
-        let view = &look.view;
-        let open = look.open.iter();
+        let view = &snapshot.view;
+        let open = snapshot.open.iter();
         let open_transactions: Vec<_> = open
-            .map(|one| self.open_txn(look, one, source.as_of_ms))
+            .map(|txn| self.open_txn(snapshot, txn, source.as_of_ms))
             .collect();
         let holder = open_transactions.first().cloned();
         let holder = holder.filter(|_| view.last_stable < view.high_watermark);
@@ -334,15 +349,15 @@ impl Known {
                 "Nothing is held back. The last stable offset equals the high watermark ({}).",
                 view.last_stable
             ),
-            Some(holder) => sentence(holder, held_back),
+            Some(holder) => describe_holder(holder, held_back),
         };
         let remedies = holder
             .as_ref()
-            .map_or_else(Vec::new, |it| self.remedies(views, look, it));
+            .map_or_else(Vec::new, |it| self.remedies(views, snapshot, it));
         LsoView {
-            topic: look.topic.clone(),
+            topic: snapshot.topic.clone(),
             topic_id: view.topic_id.clone(),
-            partition: look.partition,
+            partition: snapshot.partition,
             leader_epoch: view.leader_epoch,
             log_start_offset: view.log_start,
             last_stable_offset: view.last_stable,
@@ -351,7 +366,7 @@ impl Known {
             summary,
             holder,
             remedies,
-            open_count: look.count,
+            open_count: snapshot.open_count,
             open_transactions,
             missing_slots: self.missing_slots.clone(),
             source,
@@ -361,9 +376,9 @@ impl Known {
 
 /// Explains the last stable offset of a partition that this broker leads.
 pub(crate) async fn explain(app: &App, topic: String, partition: i32) -> Result<LsoView, Problem> {
-    let look = move |app: &App| Looked::at(&*app.txns, &topic, partition);
-    let mut looks = [app.beside(look).await??];
-    let known = Known::settled(app, &mut looks).await?;
-    let explained = move |app: &App| known.explained(&*app.txns, &looks[0]);
-    app.beside(explained).await
+    let read_snapshot = move |app: &App| PartitionSnapshot::read(&*app.txns, &topic, partition);
+    let mut snapshots = [app.run_blocking(read_snapshot).await??];
+    let coordinators = CoordinatorState::fetch_consistent(app, &mut snapshots).await?;
+    let explained = move |app: &App| coordinators.lso_view(&*app.txns, &snapshots[0]);
+    app.run_blocking(explained).await
 }

@@ -22,7 +22,7 @@ use crate::{App, Problem, audit};
 type Headers = Vec<(String, Vec<u8>)>;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Forwarded {
+pub(crate) struct ForwardedRequest {
     method: String,
     uri: String,
     headers: Headers,
@@ -41,13 +41,13 @@ pub(crate) struct HidesContents;
 pub(crate) struct OnBehalfOf(pub(crate) Option<String>);
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Returned {
+pub(crate) struct ForwardedResponse {
     status: u16,
     headers: Headers,
     body: String,
 }
 
-fn copy(headers: &HeaderMap, is_wanted: impl Fn(&HeaderName) -> bool) -> Headers {
+fn copy_headers(headers: &HeaderMap, is_wanted: impl Fn(&HeaderName) -> bool) -> Headers {
     let wanted = headers.iter().filter(|(name, _)| is_wanted(name));
     let pairs = wanted.map(|(name, value)| (name.to_string(), value.as_bytes().to_vec()));
     pairs.collect()
@@ -84,24 +84,24 @@ pub(crate) async fn to_owner(
 async fn send(app: &App, owner: i32, request: Request) -> Result<Response, Problem> {
     let (parts, body) = request.into_parts();
     let body = to_bytes(body, BODY_MAX).await;
-    let query = Query::Http(Forwarded {
+    let query = Query::Http(ForwardedRequest {
         method: parts.method.to_string(),
         uri: parts.uri.to_string(),
-        headers: copy(&parts.headers, |name| {
+        headers: copy_headers(&parts.headers, |name| {
             [CONTENT_TYPE, IF_MATCH].contains(name)
         }),
         body: body.map_err(|_| Problem::too_large())?.into(),
         client: audit::caller(&parts),
         hides_contents: app.hides_contents(),
     });
-    let returned: Returned = app.ask(owner, &query).await.map_err(|why| {
+    let returned: ForwardedResponse = app.query_peer(owner, &query).await.map_err(|error| {
         let caution = if parts.method.is_safe() {
             ""
         } else {
             "; the action may still complete"
         };
         Problem::later(format!(
-            "broker {owner}, the owner, did not respond: {why}{caution}"
+            "broker {owner}, the owner, did not respond: {error}{caution}"
         ))
     })?;
     let mut response = Response::builder().status(returned.status);
@@ -112,9 +112,9 @@ async fn send(app: &App, owner: i32, request: Request) -> Result<Response, Probl
     response.map_err(|error| Problem::internal(error.to_string()))
 }
 
-impl Forwarded {
+impl ForwardedRequest {
     /// `None` if the request is malformed.
-    pub(crate) async fn serve(self, routes: Router) -> Option<Returned> {
+    pub(crate) async fn serve(self, routes: Router) -> Option<ForwardedResponse> {
         let mut request = Request::builder().method(&*self.method).uri(self.uri);
         for (name, value) in self.headers {
             request = request.header(name, value);
@@ -128,9 +128,9 @@ impl Forwarded {
             .await;
         let (parts, body) = response.into_parts();
         let body = to_bytes(body, usize::MAX).await.ok()?;
-        Some(Returned {
+        Some(ForwardedResponse {
             status: parts.status.as_u16(),
-            headers: copy(&parts.headers, |_| true),
+            headers: copy_headers(&parts.headers, |_| true),
             body: String::from_utf8(body.into()).ok()?,
         })
     }

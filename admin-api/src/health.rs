@@ -21,7 +21,7 @@ use crate::{Problem, Views};
 const WITHHELD: &str = "reason withheld from unauthorized callers";
 
 /// The message for an unknown name in `?exclude=`.
-const NO_CHECK: &str = "unknown check, ignored";
+const UNKNOWN_CHECK: &str = "unknown check, ignored";
 
 /// A readiness check and its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,13 +105,15 @@ pub(crate) async fn readyz(
         Some(format!("\n{}: {why}", check.name))
     });
     let degraded: String = degraded.collect();
-    let unknown = unknown.iter().map(|name| format!("\n{name}: {NO_CHECK}"));
+    let unknown = unknown
+        .iter()
+        .map(|name| format!("\n{name}: {UNKNOWN_CHECK}"));
     let unknown: String = unknown.collect();
-    let said = match degraded.as_str() {
+    let body = match degraded.as_str() {
         "" => format!("ok{unknown}"),
         degraded => format!("ok, degraded{degraded}{unknown}"),
     };
-    Ok(said.into_response())
+    Ok(body.into_response())
 }
 
 fn reason(check: &Check) -> Option<String> {
@@ -131,7 +133,7 @@ fn list(checks: &[Check], unknown: &[&str], ready: bool) -> String {
         line.unwrap_or_default();
     }
     for name in unknown {
-        writeln!(text, "[?]{name}: {NO_CHECK}").unwrap_or_default();
+        writeln!(text, "[?]{name}: {UNKNOWN_CHECK}").unwrap_or_default();
     }
     text.push_str(if ready { "ready\n" } else { "not ready\n" });
     text

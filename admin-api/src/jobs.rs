@@ -8,7 +8,7 @@ use crate::{App, Problem};
 impl App {
     /// Runs a slow job off the admin thread, one job at a time. A job is skipped if its request was
     /// canceled while it was queued.
-    pub(crate) async fn beside<T: Send + 'static>(
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         job: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Result<T, Problem> {
@@ -22,11 +22,11 @@ impl App {
         if !self.txns.work(Box::new(job)) {
             return Err(Problem::later("too many queued requests; retry later"));
         }
-        wait.await.map_err(|_| stopping())
+        wait.await.map_err(|_| shutting_down())
     }
 
     /// Runs an action to completion, including its audit entry, even if the request is canceled.
-    pub(crate) async fn to_the_end<T: Send + 'static>(
+    pub(crate) async fn run_to_completion<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Problem> {
@@ -37,10 +37,10 @@ impl App {
             }
         };
         self.txns.spawn(Box::pin(task));
-        wait.await.map_err(|_| stopping())
+        wait.await.map_err(|_| shutting_down())
     }
 }
 
-fn stopping() -> Problem {
+fn shutting_down() -> Problem {
     Problem::later("the broker is shutting down")
 }

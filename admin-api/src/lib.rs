@@ -51,8 +51,8 @@ pub use tokens::Tokens;
 pub use views::{TxnViews, Views};
 
 use audit::{AuditLog, Caller};
-use listener::Bounded;
-use tokens::Rejections;
+use listener::BoundedListener;
+use tokens::InvalidTokenLog;
 
 /// The dependencies and settings of the admin server.
 #[derive(Clone)]
@@ -84,14 +84,14 @@ pub(crate) struct App {
     tokens: Option<Tokens>,
     /// There is no token, but record contents and actions need one.
     is_restricted: bool,
-    wrong_bearers: Arc<Rejections>,
-    wrong_sign_ins: Arc<Rejections>,
+    invalid_bearer_log: Arc<InvalidTokenLog>,
+    invalid_sign_in_log: Arc<InvalidTokenLog>,
     faults: bool,
     audit: Arc<AuditLog>,
     /// Permits for concurrent requests.
-    answering: Arc<Semaphore>,
+    request_permits: Arc<Semaphore>,
     /// Permits for open event streams.
-    streams: Arc<Semaphore>,
+    stream_permits: Arc<Semaphore>,
     sessions: Arc<session::Sessions>,
 }
 
@@ -114,12 +114,12 @@ fn routes_with(parts: Parts, options: &Options) -> Router {
         txns: parts.txns,
         is_restricted: options.needs_token && tokens.is_none(),
         tokens,
-        wrong_bearers: Arc::default(),
-        wrong_sign_ins: Arc::default(),
+        invalid_bearer_log: Arc::default(),
+        invalid_sign_in_log: Arc::default(),
         faults: parts.faults,
         audit: Arc::default(),
-        answering: Arc::new(Semaphore::new(access::ANSWERING_MAX)),
-        streams: Arc::new(Semaphore::new(routes::events::STREAMS_MAX)),
+        request_permits: Arc::new(Semaphore::new(access::IN_FLIGHT_MAX)),
+        stream_permits: Arc::new(Semaphore::new(routes::events::STREAMS_MAX)),
         sessions: Arc::default(),
     };
     let forwarding = (app.clone(), peers::responder(&app));
@@ -154,7 +154,7 @@ fn router_starting(views: Arc<dyn Views>, token: Option<Token>) -> Router {
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz))
         .fallback(|| async { Problem::later("the broker is still starting; see /readyz") })
-        .layer(from_fn_with_state(token, access::know))
+        .layer(from_fn_with_state(token, access::mark_trusted))
         .with_state(views)
 }
 
@@ -205,7 +205,7 @@ impl Options {
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<()> {
         let txns = Arc::clone(&parts.txns);
-        let listener = self.bounded(listener, Arc::new(move |time| txns.sleep(time)))?;
+        let listener = self.bounded_listener(listener, Arc::new(move |time| txns.sleep(time)))?;
         let router = routes_with(parts, &self);
         let service = router.into_make_service_with_connect_info::<Caller>();
         axum::serve(listener, service)
@@ -226,14 +226,15 @@ impl Options {
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<()> {
         let service = router_starting(views, token).into_make_service();
-        axum::serve(self.bounded(listener, sleep)?, service)
+        axum::serve(self.bounded_listener(listener, sleep)?, service)
             .with_graceful_shutdown(stop)
             .await
     }
 
-    fn bounded(&self, listener: TcpListener, sleep: Sleep) -> io::Result<Bounded> {
+    fn bounded_listener(&self, listener: TcpListener, sleep: Sleep) -> io::Result<BoundedListener> {
         listener.set_nonblocking(true)?;
-        let mut listener = Bounded::new(tokio::net::TcpListener::from_std(listener)?, sleep);
+        let mut listener =
+            BoundedListener::new(tokio::net::TcpListener::from_std(listener)?, sleep);
         listener.tls.clone_from(&self.tls);
         Ok(listener)
     }

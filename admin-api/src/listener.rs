@@ -26,132 +26,134 @@ use crate::views::BoxFuture;
 /// Maximum open connections.
 pub(crate) const CONNECTIONS_MAX: usize = 64;
 /// The idle timeout. It is longer than the request timeout.
-const IDLE_MAX: Duration = Duration::from_mins(1);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The timeout for receiving a request, including its body.
-pub(crate) const ARRIVAL_MAX: Duration = Duration::from_secs(10);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The table of open connections.
 #[derive(Debug, Default)]
-struct Places {
-    lines: Mutex<BTreeMap<u64, Arc<Line>>>,
+struct ConnectionTable {
+    connections: Mutex<BTreeMap<u64, Arc<ConnectionState>>>,
     freed: Notify,
     /// A logical clock that orders connections by when they began to wait for their clients.
     clock: AtomicU64,
 }
 
-impl Places {
+impl ConnectionTable {
     fn tick(&self) -> u64 {
         self.clock.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Waits until a connection can be added, evicting one that waits for its client if necessary.
-    async fn make_room(&self) {
-        while !self.has_room() {
+    async fn wait_for_capacity(&self) {
+        while !self.try_free_capacity() {
             self.freed.notified().await;
         }
     }
 
-    fn has_room(&self) -> bool {
-        let mut lines = self.lines.lock();
-        if lines.len() < CONNECTIONS_MAX {
+    fn try_free_capacity(&self) -> bool {
+        let mut connections = self.connections.lock();
+        if connections.len() < CONNECTIONS_MAX {
             return true;
         }
-        let waiting = lines.iter().filter(|(_, line)| !line.is_answered());
-        let oldest = waiting.min_by_key(|(_, line)| line.since.load(Ordering::Relaxed));
-        let oldest = oldest.map(|(number, _)| *number);
-        let Some(line) = oldest.and_then(|number| lines.remove(&number)) else {
+        let waiting = connections
+            .iter()
+            .filter(|(_, state)| !state.is_in_flight());
+        let oldest = waiting.min_by_key(|(_, state)| state.waiting_since.load(Ordering::Relaxed));
+        let oldest = oldest.map(|(id, _)| *id);
+        let Some(state) = oldest.and_then(|id| connections.remove(&id)) else {
             return false;
         };
-        drop(line.close.lock().take());
+        drop(state.close.lock().take());
         true
     }
 }
 
 /// The state of a connection, shared by the listener and the request middleware.
 #[derive(Debug)]
-pub(crate) struct Line {
-    places: Arc<Places>,
+pub(crate) struct ConnectionState {
+    table: Arc<ConnectionTable>,
     /// Whether a request is in flight.
-    answered: AtomicBool,
+    in_flight: AtomicBool,
     /// The number of requests received.
-    arrived: AtomicU64,
-    /// When it began to wait for its client, by `Places::clock`.
-    since: AtomicU64,
+    requests_received: AtomicU64,
+    /// When it began to wait for its client, by `ConnectionTable::clock`.
+    waiting_since: AtomicU64,
     /// Dropping this closes the connection.
     close: Mutex<Option<oneshot::Sender<()>>>,
 }
 
-impl Line {
+impl ConnectionState {
     /// Marks a request as received, whether it was read in full or abandoned. The request is in
     /// flight until the returned guard is dropped.
-    pub(crate) fn answer(self: &Arc<Self>) -> Answering {
-        self.arrived.fetch_add(1, Ordering::Relaxed);
-        self.answered.store(true, Ordering::Relaxed);
-        Answering(Arc::clone(self))
+    pub(crate) fn begin_request(self: &Arc<Self>) -> InFlightGuard {
+        self.requests_received.fetch_add(1, Ordering::Relaxed);
+        self.in_flight.store(true, Ordering::Relaxed);
+        InFlightGuard(Arc::clone(self))
     }
 
-    fn is_answered(&self) -> bool {
-        self.answered.load(Ordering::Relaxed)
+    fn is_in_flight(&self) -> bool {
+        self.in_flight.load(Ordering::Relaxed)
     }
 }
 
 /// A guard that protects a connection from eviction while a request is in flight.
 #[derive(Debug)]
-pub(crate) struct Answering(Arc<Line>);
+pub(crate) struct InFlightGuard(Arc<ConnectionState>);
 
-impl Drop for Answering {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        let now = self.0.places.tick();
-        self.0.since.store(now, Ordering::Relaxed);
-        self.0.answered.store(false, Ordering::Relaxed);
+        let now = self.0.table.tick();
+        self.0.waiting_since.store(now, Ordering::Relaxed);
+        self.0.in_flight.store(false, Ordering::Relaxed);
     }
 }
 
 /// Returns a future that completes after a duration.
 pub type Sleep = Arc<dyn Fn(Duration) -> BoxFuture<'static, ()> + Send + Sync>;
 
-pub(crate) struct Bounded {
+pub(crate) struct BoundedListener {
     inner: TcpListener,
-    places: Arc<Places>,
+    table: Arc<ConnectionTable>,
     sleep: Sleep,
     pub(crate) tls: Option<CurrentTls>,
 }
 
-impl Bounded {
+impl BoundedListener {
     pub(crate) fn new(inner: TcpListener, sleep: Sleep) -> Self {
         Self {
             inner,
-            places: Arc::default(),
+            table: Arc::default(),
             sleep,
             tls: None,
         }
     }
 }
 
-impl Listener for Bounded {
+impl Listener for BoundedListener {
     type Io = Connection;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
         let (stream, peer) = Listener::accept(&mut self.inner).await;
-        self.places.make_room().await;
-        let number = self.places.tick();
+        self.table.wait_for_capacity().await;
+        let id = self.table.tick();
         let (close, closed) = oneshot::channel();
-        let line = Arc::new(Line {
-            places: Arc::clone(&self.places),
-            answered: AtomicBool::new(false),
-            arrived: AtomicU64::new(0),
-            since: AtomicU64::new(number),
+        let state = Arc::new(ConnectionState {
+            table: Arc::clone(&self.table),
+            in_flight: AtomicBool::new(false),
+            requests_received: AtomicU64::new(0),
+            waiting_since: AtomicU64::new(id),
             close: Mutex::new(Some(close)),
         });
-        self.places.lines.lock().insert(number, Arc::clone(&line));
+        self.table.connections.lock().insert(id, Arc::clone(&state));
         let connection = Connection {
             stream: Stream::new(stream, self.tls.as_ref()),
-            number,
-            line,
+            id,
+            state,
             closed,
-            idle: (self.sleep)(IDLE_MAX),
-            arriving: None,
+            idle: (self.sleep)(IDLE_TIMEOUT),
+            read_timeout: None,
             sleep: Arc::clone(&self.sleep),
         };
         (connection, peer)
@@ -165,70 +167,73 @@ impl Listener for Bounded {
 /// An accepted connection, with its timeouts and its entry in the table.
 pub(crate) struct Connection {
     stream: Stream,
-    number: u64,
-    line: Arc<Line>,
+    id: u64,
+    state: Arc<ConnectionState>,
     /// Completes when the connection is evicted.
     closed: oneshot::Receiver<()>,
     /// Completes at the idle timeout.
     idle: BoxFuture<'static, ()>,
     /// While a request is arriving: the number of earlier requests, and its timeout.
-    arriving: Option<(u64, BoxFuture<'static, ()>)>,
+    read_timeout: Option<(u64, BoxFuture<'static, ()>)>,
     sleep: Sleep,
 }
 
 impl Connection {
-    pub(crate) fn line(&self) -> &Arc<Line> {
-        &self.line
+    pub(crate) fn state(&self) -> &Arc<ConnectionState> {
+        &self.state
     }
 
     /// Starts the arrival timeout at the first bytes of a request.
-    fn comes(&mut self) {
-        let arrived = self.line.arrived.load(Ordering::Relaxed);
-        let known = self.arriving.as_ref().is_some_and(|(of, _)| *of == arrived);
-        if !known && !self.line.is_answered() {
-            self.arriving = Some((arrived, (self.sleep)(ARRIVAL_MAX)));
+    fn start_read_timeout(&mut self) {
+        let received = self.state.requests_received.load(Ordering::Relaxed);
+        let is_started = self
+            .read_timeout
+            .as_ref()
+            .is_some_and(|(of, _)| *of == received);
+        if !is_started && !self.state.is_in_flight() {
+            self.read_timeout = Some((received, (self.sleep)(READ_TIMEOUT)));
         }
     }
 
     /// With TLS, a flush or a shutdown can wait for the client too.
-    fn bounded(
+    fn limit_flush(
         &mut self,
         cx: &mut Context<'_>,
-        moved: Option<Poll<io::Result<()>>>,
+        polled: Option<Poll<io::Result<()>>>,
     ) -> Poll<io::Result<()>> {
-        match moved {
-            Some(Poll::Pending) => self.watch(cx, Poll::Pending),
-            moved => moved.unwrap_or(Poll::Ready(Ok(()))),
+        match polled {
+            Some(Poll::Pending) => self.apply_timeouts(cx, Poll::Pending),
+            polled => polled.unwrap_or(Poll::Ready(Ok(()))),
         }
     }
 
     /// Applies the timeouts and eviction to an I/O poll. Progress restarts the idle timeout.
-    fn watch<T>(&mut self, cx: &mut Context<'_>, moved: Poll<T>) -> Poll<io::Result<T>> {
-        let late = || Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        let arrived = self.line.arrived.load(Ordering::Relaxed);
-        self.arriving.take_if(|(before, _)| *before != arrived);
-        if let Some((_, end)) = &mut self.arriving
+    fn apply_timeouts<T>(&mut self, cx: &mut Context<'_>, polled: Poll<T>) -> Poll<io::Result<T>> {
+        let timed_out = || Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        let received = self.state.requests_received.load(Ordering::Relaxed);
+        self.read_timeout.take_if(|(before, _)| *before != received);
+        if let Some((_, end)) = &mut self.read_timeout
             && end.as_mut().poll(cx).is_ready()
         {
-            return late();
+            return timed_out();
         }
-        if let Poll::Ready(moved) = moved {
-            self.idle = (self.sleep)(IDLE_MAX);
-            return Poll::Ready(Ok(moved));
+        if let Poll::Ready(polled) = polled {
+            self.idle = (self.sleep)(IDLE_TIMEOUT);
+            return Poll::Ready(Ok(polled));
         }
         // A request in flight has its own timeout, so eviction does not interrupt it.
-        if !self.line.is_answered() && Pin::new(&mut self.closed).poll(cx).is_ready() {
-            return late();
+        if !self.state.is_in_flight() && Pin::new(&mut self.closed).poll(cx).is_ready() {
+            return timed_out();
         }
         ready!(self.idle.as_mut().poll(cx));
-        late()
+        timed_out()
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.line.places.lines.lock().remove(&self.number);
-        self.line.places.freed.notify_one();
+        self.state.table.connections.lock().remove(&self.id);
+        self.state.table.freed.notify_one();
     }
 }
 
@@ -239,12 +244,12 @@ impl AsyncRead for Connection {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        let moved = self.stream.poll(cx, |it, cx| it.poll_read(cx, buf));
+        let polled = self.stream.poll(cx, |it, cx| it.poll_read(cx, buf));
         if buf.filled().len() > before {
-            self.comes();
+            self.start_read_timeout();
         }
-        let moved = ready!(self.watch(cx, moved))?;
-        Poll::Ready(moved)
+        let polled = ready!(self.apply_timeouts(cx, polled))?;
+        Poll::Ready(polled)
     }
 }
 
@@ -254,18 +259,18 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let moved = self.stream.poll(cx, |it, cx| it.poll_write(cx, buf));
-        let moved = ready!(self.watch(cx, moved))?;
-        Poll::Ready(moved)
+        let polled = self.stream.poll(cx, |it, cx| it.poll_write(cx, buf));
+        let polled = ready!(self.apply_timeouts(cx, polled))?;
+        Poll::Ready(polled)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let moved = self.stream.open().map(|it| it.poll_flush(cx));
-        self.bounded(cx, moved)
+        let polled = self.stream.open().map(|it| it.poll_flush(cx));
+        self.limit_flush(cx, polled)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let moved = self.stream.open().map(|it| it.poll_shutdown(cx));
-        self.bounded(cx, moved)
+        let polled = self.stream.open().map(|it| it.poll_shutdown(cx));
+        self.limit_flush(cx, polled)
     }
 }

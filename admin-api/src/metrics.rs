@@ -9,13 +9,13 @@ use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
 
-use crate::data::Ends;
+use crate::data::TopicOffsets;
 use crate::model::{Cluster, LedPartition, Source, age};
 use crate::query::Params;
 use crate::routes::faults;
 use crate::routes::groups::Group;
 use crate::routes::offsets::lag;
-use crate::routes::summary::Census;
+use crate::routes::summary::TxnStats;
 use crate::stuck::{self, Search};
 use crate::{App, Problem};
 
@@ -50,30 +50,30 @@ impl Gauges {
         }
     }
 
-    fn one(&mut self, name: &str, help: &str, value: impl Display) {
+    fn single(&mut self, name: &str, help: &str, value: impl Display) {
         self.family::<&str, i8>((name, help), []);
         writeln!(self.0, "{name} {value}").unwrap_or_default();
     }
 
-    fn transactions(&mut self, census: &Census, now_ms: i64) {
+    fn transactions(&mut self, stats: &TxnStats, now_ms: i64) {
         self.family(
             ("fencepost_transactions", "Transactional ids, by state"),
-            census
+            stats
                 .by_state()
                 .map(|(state, n)| (label("state", state), n)),
         );
-        let oldest = census.oldest.as_ref().and_then(|(_, entry)| entry.start_ms);
-        self.one(
+        let oldest = stats.oldest.as_ref().and_then(|(_, entry)| entry.start_ms);
+        self.single(
             "fencepost_transaction_oldest_age_seconds",
             "Age of the oldest transaction that is not complete",
             seconds_since(oldest, now_ms),
         );
-        self.one(
+        self.single(
             "fencepost_transaction_oldest_prepared_seconds",
             "Longest time that a decided transaction has waited for its markers",
-            seconds_since(census.prepared_since_ms, now_ms),
+            seconds_since(stats.prepared_since_ms, now_ms),
         );
-        let queued = census.queued.iter();
+        let queued = stats.queued.iter();
         self.family(
             (
                 "fencepost_marker_queue_entries",
@@ -81,14 +81,14 @@ impl Gauges {
             ),
             queued.map(|(broker, (entries, _))| (label("target", broker), entries)),
         );
-        self.one(
+        self.single(
             "fencepost_marker_queue_oldest_age_seconds",
             "Age of the oldest unconfirmed entry queued for another broker",
-            seconds_since(census.queued.values().map(|it| it.1).min(), now_ms),
+            seconds_since(stats.queued.values().map(|it| it.1).min(), now_ms),
         );
     }
 
-    fn broker(&mut self, app: &App, census: &Census) {
+    fn broker(&mut self, app: &App, stats: &TxnStats) {
         let ages = app.txns.data().poll_ages().into_iter();
         self.family(
             (
@@ -98,42 +98,42 @@ impl Gauges {
             ages.map(|(kind, age)| (label("kind", kind), age.as_secs_f64())),
         );
         let faults = faults::active(app).len();
-        self.one("fencepost_faults_active", "Active injected faults", faults);
+        self.single("fencepost_faults_active", "Active injected faults", faults);
         let cluster = app.txns.cluster();
         let cluster = cluster.map(|it| Cluster::of(Source::file(&*app.txns), it));
         let dead = cluster.iter().flat_map(|it| &it.members);
         let dead = dead.filter(|it| it.state == "dead");
         let orphans = dead.map(|it| it.txn_slots.len() + it.group_slots.len() + it.shards.len());
-        let unready = census.gaps.iter().filter(|gap| gap.state != "elsewhere");
-        self.one(
+        let unready = stats.gaps.iter().filter(|gap| gap.state != "elsewhere");
+        self.single(
             "fencepost_ownerless_slots",
             "Slots and shards of dead brokers, and own transaction slots that are not loaded",
             orphans.sum::<usize>() + unready.count(),
         );
-        self.one("kafka_brokers", "Live brokers", app.others().len() + 1);
+        self.single("kafka_brokers", "Live brokers", app.live_peers().len() + 1);
         let address = label("address", app.txns.kafka_address());
         let labels = format!("{address},{}", label("id", app.txns.broker()));
         self.family(("kafka_broker_info", "This broker"), [(labels, 1)]);
     }
 
-    fn late(&mut self, app: &App, own: &Ends, now_ms: i64) {
+    fn late_transactions(&mut self, app: &App, local: &TopicOffsets, now_ms: i64) {
         let timeout = app.txns.data().setting("transaction.max.timeout.ms");
         let timeout: i64 = timeout.and_then(|it| it.parse().ok()).unwrap_or(0);
         let is_late = |since| age(since, now_ms) > timeout.saturating_add(LATE_PADDING_MS);
-        let late = own.0.iter().flat_map(|(topic, led)| {
+        let late = local.0.iter().flat_map(|(topic, led)| {
             let late = led
                 .iter()
                 .filter(move |it| it.held_since_ms.is_some_and(is_late));
             late.filter(|_| !app.txns.data().is_mirror(topic))
         });
-        self.one(
+        self.single(
             "kafka_server_replicamanager_partitionswithlatetransactionscount",
             "Partitions with a transaction open for 5 minutes longer than the maximum timeout",
             late.count(),
         );
     }
 
-    fn partitions(&mut self, app: &App, own: &Ends, now_ms: i64) {
+    fn partitions(&mut self, app: &App, local: &TopicOffsets, now_ms: i64) {
         type Gauge = (&'static str, &'static str, fn(&LedPartition) -> i64);
         const PARTITION: [Gauge; 7] = [
             ("current_offset", "High watermark", |it| it.high_watermark),
@@ -151,13 +151,13 @@ impl Gauges {
             ),
             ("under_replicated_partition", "1 if under-replicated", |_| 0),
         ];
-        let rows = own.0.iter().flat_map(|(topic, led)| {
+        let rows = local.0.iter().flat_map(|(topic, led)| {
             let (is_mirror, topic) = (app.txns.data().is_mirror(topic), label("topic", topic));
             let labels = move |it: &LedPartition| format!("partition=\"{}\",{topic}", it.partition);
             led.iter().map(move |it| (labels(it), it, is_mirror))
         });
         let rows: Vec<_> = rows.collect();
-        let firsts = own.0.keys().filter(|topic| own.get(topic, 0).is_some());
+        let firsts = local.0.keys().filter(|topic| local.get(topic, 0).is_some());
         let topics = firsts.filter_map(|topic| app.txns.data().topic(topic).ok());
         self.family(
             ("kafka_topic_partitions", "Partitions of a topic"),
@@ -186,13 +186,13 @@ impl Gauges {
         );
     }
 
-    fn groups(&mut self, groups: &[Group], ends: &Ends) {
+    fn groups(&mut self, groups: &[Group], offsets: &TopicOffsets) {
         // For each partition and each topic: offset, lag, and lag to the last stable offset.
         let (mut rows, mut sums) = (Vec::new(), BTreeMap::new());
         for group in groups {
             let name = label("consumergroup", &group.id);
             for (topic, partition, offset) in group.committed() {
-                let led = ends.get(topic, partition);
+                let led = offsets.get(topic, partition);
                 let lags = led.map(|it| [it.high_watermark, it.last_stable_offset]);
                 let [lag, to_lso] = [0, 1].map(|n| lags.map(|ends| lag(offset, ends[n])));
                 let (topic, values) = (label("topic", topic), [Some(offset), lag, to_lso]);
@@ -248,33 +248,34 @@ impl Gauges {
 }
 
 async fn gauges(app: &App) -> Result<String, Problem> {
-    let is_detailed = app.enables("admin.partition.metrics.enable");
+    let is_detailed = app.is_enabled("admin.partition.metrics.enable");
     let lags = async {
         let groups = app
-            .beside(move |app| Group::all(app, |_| is_detailed))
+            .run_blocking(move |app| Group::all(app, |_| is_detailed))
             .await?;
         // Groups that are still loading have no series yet.
         let groups = groups.unwrap_or_default();
-        let ends = Ends::of(app, groups.iter().flat_map(Group::topics).collect()).await?;
-        Ok((groups, ends))
+        let offsets =
+            TopicOffsets::fetch(app, groups.iter().flat_map(Group::topics).collect()).await?;
+        Ok((groups, offsets))
     };
     let search = Search {
         only_hanging: true,
         ..Search::default()
     };
-    let ((groups, ends), found) = tokio::try_join!(lags, stuck::own(app, search))?;
-    app.beside(move |app| {
-        let (census, now_ms) = (Census::take(app), app.txns.now_ms());
+    let ((groups, offsets), found) = tokio::try_join!(lags, stuck::local(app, search))?;
+    app.run_blocking(move |app| {
+        let (stats, now_ms) = (TxnStats::collect(app), app.txns.now_ms());
         let mut gauges = Gauges::default();
-        let own = Ends::own(app, app.txns.data().topic_names());
-        gauges.transactions(&census, now_ms);
+        let local = TopicOffsets::local(app, app.txns.data().topic_names());
+        gauges.transactions(&stats, now_ms);
         let help = "Transactions on this broker's partitions that no coordinator will end";
-        gauges.one("fencepost_transactions_hanging", help, found.hanging);
-        gauges.broker(app, &census);
-        gauges.late(app, &own, now_ms);
+        gauges.single("fencepost_transactions_hanging", help, found.hanging);
+        gauges.broker(app, &stats);
+        gauges.late_transactions(app, &local, now_ms);
         if is_detailed {
-            gauges.partitions(app, &own, now_ms);
-            gauges.groups(&groups, &ends);
+            gauges.partitions(app, &local, now_ms);
+            gauges.groups(&groups, &offsets);
         }
         gauges.0
     })
@@ -290,13 +291,13 @@ pub(crate) async fn metrics(
     const CLASSIC: &str = "text/plain; version=0.0.4; charset=utf-8";
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     /// Below the default scrape timeout of Prometheus.
-    const PATIENCE: std::time::Duration = std::time::Duration::from_secs(8);
+    const GAUGES_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
     Params::read(&uri, &[])?;
     // A broker that is too busy for the gauges still reports its counters.
     let mut text = tokio::select! {
         biased;
         gauges = gauges(&app) => gauges.unwrap_or_default(),
-        () = app.txns.sleep(PATIENCE) => String::new(),
+        () = app.txns.sleep(GAUGES_TIMEOUT) => String::new(),
     };
     text += &app.views.metrics().map_err(Problem::internal)?;
     let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());

@@ -10,10 +10,10 @@ use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::data::Ends;
-use crate::explain::Known;
-use crate::forward::Forwarded;
-use crate::routes::actions::{self, Run};
+use crate::data::TopicOffsets;
+use crate::explain::CoordinatorState;
+use crate::forward::ForwardedRequest;
+use crate::routes::actions::{self, PassRequest};
 use crate::routes::{
     self, audit, cluster, detail, events, groups, summary, timeline, transactions,
 };
@@ -22,14 +22,14 @@ use crate::views::Responder;
 use crate::{App, Problem};
 
 /// How long a read waits for another broker before it continues without that broker's part.
-const READ_PATIENCE: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a forwarded request or a pass, which needs the other broker's response.
-const ACTION_PATIENCE: Duration = Duration::from_secs(20);
+const ACTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Query {
-    Http(Forwarded),
+    Http(ForwardedRequest),
     /// The page that this URI asks for.
     Transactions(String),
     Audit(String),
@@ -49,11 +49,11 @@ pub(crate) enum Query {
     Groups(String),
     /// Counts, and outcomes up to this time.
     Summary(i64),
-    Traces(timeline::Wanted),
+    Traces(timeline::TraceQuery),
     /// Transitions from a cursor on, or else from this sequence number.
     Events(BTreeMap<i32, u64>, u64),
     Health,
-    Run(Run),
+    Run(PassRequest),
 }
 
 /// Makes this broker respond to the others for as long as the result lives.
@@ -75,38 +75,49 @@ async fn respond(app: &App, routes: Router, query: &str) -> Option<String> {
     }
     match serde_json::from_str(query).ok()? {
         Query::Http(request) => json(Ok(request.serve(routes).await?)),
-        Query::Transactions(uri) => json(transactions::own(app, uri.parse().ok()?).await),
-        Query::Audit(uri) => json(audit::own(app, &uri.parse().ok()?)),
-        Query::Owners(wanted) => json(app.beside(move |app| Known::own(app, &wanted)).await),
+        Query::Transactions(uri) => json(transactions::local(app, uri.parse().ok()?).await),
+        Query::Audit(uri) => json(audit::local(app, &uri.parse().ok()?)),
+        Query::Owners(wanted) => json(
+            app.run_blocking(move |app| CoordinatorState::local(app, &wanted))
+                .await,
+        ),
         Query::Partitions(partitions, pid) => {
-            let states = move |app: &App| detail::states(&*app.txns, partitions, pid).0;
-            json(app.beside(states).await)
+            let states = move |app: &App| detail::local_states(&*app.txns, partitions, pid).0;
+            json(app.run_blocking(states).await)
         }
         Query::Staged(groups, pid) => json(Ok(detail::staged(&*app.txns, groups, pid))),
-        Query::Stuck(search) => json(stuck::own(app, search).await),
+        Query::Stuck(search) => json(stuck::local(app, search).await),
         Query::Stagers(search) => json(
-            app.beside(move |app| stuck::stagers(app, &search))
+            app.run_blocking(move |app| stuck::staging_producers(app, &search))
                 .await
                 .flatten(),
         ),
         Query::Readers(wanted) => json(
-            app.beside(move |app| groups::readers(app, &wanted))
+            app.run_blocking(move |app| groups::readers(app, &wanted))
                 .await
                 .flatten(),
         ),
-        Query::Ends(topics) => json(app.beside(|app| Ends::own(app, topics).0).await),
-        Query::Groups(uri) => json(groups::own(app, uri.parse().ok()?).await),
-        Query::Summary(now_ms) => json(app.beside(move |app| summary::own(app, now_ms)).await),
+        Query::Ends(topics) => json(
+            app.run_blocking(|app| TopicOffsets::local(app, topics).0)
+                .await,
+        ),
+        Query::Groups(uri) => json(groups::local(app, uri.parse().ok()?).await),
+        Query::Summary(now_ms) => json(
+            app.run_blocking(move |app| summary::local(app, now_ms))
+                .await,
+        ),
         Query::Traces(wanted) => json(Ok(wanted.traces(app))),
-        Query::Events(cursor, otherwise) => json(Ok(events::own(app, &cursor, otherwise)?)),
-        Query::Health => json(Ok(cluster::own_health(app))),
-        Query::Run(run) => json(actions::run_here(app, run).await),
+        Query::Events(cursor, otherwise) => {
+            json(Ok(events::local_events(app, &cursor, otherwise)?))
+        }
+        Query::Health => json(Ok(cluster::local_health(app))),
+        Query::Run(run) => json(actions::run_local(app, run).await),
     }
 }
 
 impl App {
     /// The other live brokers.
-    pub(crate) fn others(&self) -> Vec<i32> {
+    pub(crate) fn live_peers(&self) -> Vec<i32> {
         let Some(cluster) = self.txns.cluster() else {
             return Vec::new();
         };
@@ -116,7 +127,7 @@ impl App {
         ids.filter(|id| *id != self.txns.broker()).collect()
     }
 
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    pub(crate) async fn query_peer<T: DeserializeOwned>(
         &self,
         broker: i32,
         query: &Query,
@@ -125,19 +136,23 @@ impl App {
             .txns
             .cluster()
             .ok_or("this broker is not in a cluster")?;
-        let patience = match query {
-            Query::Http(_) | Query::Run(_) => ACTION_PATIENCE,
-            _ => READ_PATIENCE,
+        let timeout = match query {
+            Query::Http(_) | Query::Run(_) => ACTION_TIMEOUT,
+            _ => READ_TIMEOUT,
         };
         let query = serde_json::to_string(query).map_err(|error| error.to_string())?;
-        let response = cluster.ask(broker, query, patience).await?;
+        let response = cluster.ask(broker, query, timeout).await?;
         serde_json::from_str(&response).map_err(|_| "it is starting or overloaded".to_owned())
     }
 
     /// The parts of the other brokers, and the brokers whose part is missing.
-    pub(crate) async fn ask_others<T: DeserializeOwned>(&self, query: Query) -> (Vec<T>, Vec<i32>) {
-        let others = self.others();
-        let responses = join_all(others.iter().map(|broker| self.ask(*broker, &query))).await;
+    pub(crate) async fn query_peers<T: DeserializeOwned>(
+        &self,
+        query: Query,
+    ) -> (Vec<T>, Vec<i32>) {
+        let others = self.live_peers();
+        let responses =
+            join_all(others.iter().map(|broker| self.query_peer(*broker, &query))).await;
         let (mut parts, mut missing) = (Vec::new(), Vec::new());
         for (broker, response) in others.into_iter().zip(responses) {
             match response {

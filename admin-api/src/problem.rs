@@ -39,7 +39,7 @@ pub struct Problem {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     invalid_params: Vec<InvalidParam>,
     #[serde(skip)]
-    also: Also,
+    also: ExtraHeader,
 }
 
 /// The title and explanation of every problem type.
@@ -122,8 +122,8 @@ pub(crate) async fn kind(Segments(kind): Segments<String>) -> Result<String, Pro
 
 /// An extra header of the error response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Also {
-    Nothing,
+enum ExtraHeader {
+    None,
     Authenticate,
     RetryAfter,
 }
@@ -148,7 +148,7 @@ impl Problem {
             kafka_error_name: None,
             retriable: None,
             invalid_params: Vec::new(),
-            also: Also::Nothing,
+            also: ExtraHeader::None,
         }
     }
 
@@ -191,7 +191,7 @@ impl Problem {
         let detail = "missing or invalid token; send the token from --admin-token-file as \
                       Authorization: Bearer TOKEN";
         let mut problem = Self::new(StatusCode::UNAUTHORIZED, "Unauthorized", detail);
-        problem.also = Also::Authenticate;
+        problem.also = ExtraHeader::Authenticate;
         problem
     }
 
@@ -233,7 +233,7 @@ impl Problem {
     pub fn later(detail: impl Into<String>) -> Self {
         let mut problem = Self::unavailable("Not available now", detail.into());
         problem.retriable = Some(true);
-        problem.also = Also::RetryAfter;
+        problem.also = ExtraHeader::RetryAfter;
         problem
     }
 
@@ -307,9 +307,9 @@ impl IntoResponse for Problem {
         let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let content_type = [(CONTENT_TYPE, "application/problem+json")];
         let header = match self.also {
-            Also::Nothing => None,
-            Also::Authenticate => Some([(WWW_AUTHENTICATE, "Bearer")]),
-            Also::RetryAfter => Some([(RETRY_AFTER, "1")]),
+            ExtraHeader::None => None,
+            ExtraHeader::Authenticate => Some([(WWW_AUTHENTICATE, "Bearer")]),
+            ExtraHeader::RetryAfter => Some([(RETRY_AFTER, "1")]),
         };
         match header {
             Some(header) => (status, content_type, header, Json(self)).into_response(),

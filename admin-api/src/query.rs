@@ -58,7 +58,7 @@ impl Params {
     /// Every value of a parameter that may be repeated.
     pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let pairs = self.0.iter();
-        pairs.filter_map(move |(is, value)| (is == name).then_some(value.as_str()))
+        pairs.filter_map(move |(key, value)| (key == name).then_some(value.as_str()))
     }
 
     /// The value of a parameter that may be given once.
@@ -76,7 +76,9 @@ impl Params {
     where
         T: FromStr + PartialOrd + Default,
     {
-        self.one(name)?.map(|text| natural(name, text)).transpose()
+        self.one(name)?
+            .map(|text| parse_non_negative(name, text))
+            .transpose()
     }
 
     /// Numbers that are not negative, of a parameter that may be repeated.
@@ -84,7 +86,9 @@ impl Params {
     where
         T: FromStr + PartialOrd + Default,
     {
-        self.all(name).map(|text| natural(name, text)).collect()
+        self.all(name)
+            .map(|text| parse_non_negative(name, text))
+            .collect()
     }
 
     /// A number that may be negative.
@@ -103,14 +107,14 @@ impl Params {
     }
 
     /// Parses `page_size` and `page_token` for a list sorted by `order`.
-    pub(crate) fn page(&self, order: &str) -> Result<PageAsk, Problem> {
+    pub(crate) fn page(&self, order: &str) -> Result<PageParams, Problem> {
         let size = self.number("page_size")?.unwrap_or(PAGE_SIZE);
         if !(1..=PAGE_SIZE_MAX).contains(&size) {
-            let allowed = format!("must be between 1 and {PAGE_SIZE_MAX}");
-            return Err(Problem::invalid("page_size", allowed));
+            let message = format!("must be between 1 and {PAGE_SIZE_MAX}");
+            return Err(Problem::invalid("page_size", message));
         }
         let after = self.after(order)?;
-        Ok(PageAsk { size, after })
+        Ok(PageParams { size, after })
     }
 
     /// Decodes `page_token`: the key after which the page begins, in a list sorted by `order`.
@@ -118,16 +122,19 @@ impl Params {
         match self.one("page_token")? {
             None | Some("") => Ok(None),
             Some(token) => {
-                let wrong = "must be the nextPageToken from a response to the same query";
+                let message = "must be the nextPageToken from a response to the same query";
                 let key = Key::from_token(order, token);
                 key.map(Some)
-                    .ok_or_else(|| Problem::invalid("page_token", wrong))
+                    .ok_or_else(|| Problem::invalid("page_token", message))
             }
         }
     }
 }
 
-fn natural<T: FromStr + PartialOrd + Default>(name: &str, text: &str) -> Result<T, Problem> {
+fn parse_non_negative<T: FromStr + PartialOrd + Default>(
+    name: &str,
+    text: &str,
+) -> Result<T, Problem> {
     let number = text
         .parse::<T>()
         .ok()
@@ -171,7 +178,7 @@ impl Key {
 
 /// The size and start of the requested page.
 #[derive(Debug, Clone)]
-pub(crate) struct PageAsk {
+pub(crate) struct PageParams {
     size: usize,
     after: Option<Key>,
 }
@@ -179,21 +186,21 @@ pub(crate) struct PageAsk {
 /// Collects one page from entries offered in any order. It keeps at most one extra entry.
 #[derive(Debug)]
 pub(crate) struct Page<T> {
-    ask: PageAsk,
+    params: PageParams,
     kept: BTreeMap<Key, T>,
     /// How many entries were offered, on all pages.
     pub(crate) matched: usize,
     /// Whether an added page had a next one.
-    is_continued: bool,
+    has_more: bool,
 }
 
 impl<T> Page<T> {
-    pub(crate) fn new(ask: PageAsk) -> Self {
+    pub(crate) fn new(params: PageParams) -> Self {
         Self {
-            ask,
+            params,
             kept: BTreeMap::new(),
             matched: 0,
-            is_continued: false,
+            has_more: false,
         }
     }
 
@@ -206,23 +213,23 @@ impl<T> Page<T> {
     pub(crate) fn offer_named(&mut self, rank: i64, name: &str, make: impl FnOnce() -> T) {
         self.matched += 1;
         let is_after = |key: &Key| (rank, name) > (key.0, &key.1);
-        if !self.ask.after.as_ref().is_none_or(is_after) {
+        if !self.params.after.as_ref().is_none_or(is_after) {
             return;
         }
         let last = self.kept.last_key_value().map(|(last, _)| last);
-        if self.kept.len() > self.ask.size && last.is_some_and(is_after) {
+        if self.kept.len() > self.params.size && last.is_some_and(is_after) {
             return;
         }
         self.kept.insert(Key(rank, name.to_owned()), make());
         // One extra entry shows that there is a next page.
-        if self.kept.len() > self.ask.size + 1 {
+        if self.kept.len() > self.params.size + 1 {
             self.kept.pop_last();
         }
     }
 
     /// Adds one broker's page of the same query.
     pub(crate) fn add(&mut self, entries: Vec<T>, has_next: bool, key: impl Fn(&T) -> Key) {
-        self.is_continued |= has_next;
+        self.has_more |= has_next;
         for entry in entries {
             self.offer(key(&entry), || entry);
         }
@@ -236,13 +243,13 @@ impl<T> Page<T> {
 
     /// Like [`Self::take`], with the sort keys of the entries.
     pub(crate) fn take_keyed(mut self, order: &str) -> (BTreeMap<Key, T>, Option<String>) {
-        let more = self.kept.len() > self.ask.size;
+        let more = self.kept.len() > self.params.size;
         if more {
             self.kept.pop_last();
         }
         let last = self.kept.last_key_value().map(|(last, _)| last);
         let token = last
-            .filter(|_| more || self.is_continued)
+            .filter(|_| more || self.has_more)
             .map(|last| last.token(order));
         (self.kept, token)
     }
@@ -259,16 +266,16 @@ pub(crate) fn next_query(uri: &Uri, token: &str) -> String {
 }
 
 /// Builds the response for a page, with a `Link` header to the next one.
-pub(crate) fn listed<T: Serialize>(uri: &Uri, next: Option<&String>, page: T) -> Response {
+pub(crate) fn page_response<T: Serialize>(uri: &Uri, next: Option<&String>, page: T) -> Response {
     let link = next.and_then(|token| {
         let link = format!("<{}?{}>; rel=\"next\"", uri.path(), next_query(uri, token));
         HeaderValue::from_str(&link).ok()
     });
-    let mut answer = Json(page).into_response();
+    let mut response = Json(page).into_response();
     if let Some(link) = link {
-        answer.headers_mut().insert(LINK, link);
+        response.headers_mut().insert(LINK, link);
     }
-    answer
+    response
 }
 
 /// Extracts path parameters, and rejects a malformed one with a [`Problem`].
@@ -290,13 +297,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_follow_each_other_whatever_the_order_of_offers() {
+    fn pages_are_sorted_regardless_of_offer_order() {
         let ids: Vec<String> = (0..25)
             .map(|n| format!("id {:02}\u{e9}", n * 7 % 25))
             .collect();
         let mut token = String::new();
         let mut seen = Vec::new();
-        for round in 0.. {
+        for page_index in 0.. {
             let uri = format!("/?page_size=10&page_token={token}");
             let params = Params::read(&uri.parse().unwrap(), &["page_size", "page_token"]);
             let mut page = Page::new(params.unwrap().page("id").unwrap());
@@ -307,7 +314,7 @@ mod tests {
             let (entries, next) = page.take("id");
             seen.extend(entries);
             let Some(next) = next else {
-                assert_eq!(round, 2);
+                assert_eq!(page_index, 2);
                 break;
             };
             token = next;
@@ -318,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn error_names_the_invalid_parameter() {
         let known = ["page_size", "page_token", "flag"];
         for (query, name) in [
             ("page_size=0", "page_size"),

@@ -2,14 +2,14 @@
 
 use serde_json::json;
 
-use crate::explain::segment;
+use crate::explain::encode_segment;
 use crate::model::{Age, OpenTxn, Remedy};
 
 /// The body template of a request that requires a reason.
-const WHY: &str = r#"{"reason":"WHY"}"#;
+const REASON_BODY: &str = r#"{"reason":"WHY"}"#;
 
 /// Quotes a shell argument; `None` for text that cannot be typed safely.
-pub(crate) fn word(text: &str) -> Option<String> {
+pub(crate) fn shell_quote(text: &str) -> Option<String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-/:@%+,".contains(c);
     if !text.is_empty() && !text.starts_with('-') && text.chars().all(plain) {
         return Some(text.to_owned());
@@ -26,7 +26,7 @@ pub(crate) fn counted(count: i64, one: &str, many: &str) -> String {
 }
 
 /// The noun phrase for a transaction with this status.
-pub(crate) fn kind(standing: &str) -> &'static str {
+pub(crate) fn describe_standing(standing: &str) -> &'static str {
     match standing {
         "ongoing" => "an open transaction",
         "deciding" | "queued" => "a decided but incomplete transaction",
@@ -37,7 +37,7 @@ pub(crate) fn kind(standing: &str) -> &'static str {
 }
 
 /// A transactional id with its producer, or the producer alone.
-pub(crate) fn who(id: Option<&str>, pid: i64) -> String {
+pub(crate) fn describe_producer(id: Option<&str>, pid: i64) -> String {
     id.map_or_else(
         || format!("producer {pid}"),
         |id| format!("{id:?} (producer {pid})"),
@@ -45,21 +45,21 @@ pub(crate) fn who(id: Option<&str>, pid: i64) -> String {
 }
 
 /// Describes the transaction that holds a partition back, its age, and what happens next.
-pub(crate) fn sentence(holder: &OpenTxn, held_back: i64) -> String {
-    let who = who(holder.transactional_id.as_deref(), holder.producer_id);
+pub(crate) fn describe_holder(holder: &OpenTxn, held_back: i64) -> String {
+    let producer = describe_producer(holder.transactional_id.as_deref(), holder.producer_id);
     let since = holder
         .age_ms
         .map_or_else(String::new, |age_ms| format!(" {} ago", Age(age_ms)));
-    let what = kind(&holder.standing);
+    let description = describe_standing(&holder.standing);
     let offsets = counted(held_back, "offset is", "offsets are");
     format!(
-        "{offsets} held back by {what} of {who}. It started{since} at offset {}. {}",
+        "{offsets} held back by {description} of {producer}. It started{since} at offset {}. {}",
         holder.first_offset, holder.next.text
     )
 }
 
 impl Remedy {
-    fn words(text: &str) -> Self {
+    fn text_only(text: &str) -> Self {
         Self {
             text: text.to_owned(),
             request: None,
@@ -71,7 +71,7 @@ impl Remedy {
     fn request(text: &str, request: impl Into<String>) -> Self {
         Self {
             request: Some(request.into()),
-            ..Self::words(text)
+            ..Self::text_only(text)
         }
     }
 }
@@ -94,19 +94,21 @@ pub(crate) fn remedies(
     address: &str,
 ) -> Vec<Remedy> {
     let command = txn.at.and_then(|(topic, partition, offset)| {
-        let (address, topic) = (word(address)?, word(topic)?);
-        let place = format!("--topic {topic} --partition {partition} --start-offset {offset}");
-        Some(format!("fencepost txn -b {address} abort {place}"))
+        let (address, topic) = (shell_quote(address)?, shell_quote(topic)?);
+        let flags = format!("--topic {topic} --partition {partition} --start-offset {offset}");
+        Some(format!("fencepost txn -b {address} abort {flags}"))
     });
     match standing {
         "ongoing" => {
-            let id = segment(txn.id.unwrap_or_default());
+            let id = encode_segment(txn.id.unwrap_or_default());
             let body =
                 json!({"producerId": txn.producer_id, "txnSeq": txn.txn_seq, "reason": "WHY"});
             let text = "Abort the transaction. This fences its producer, and read_committed \
                         consumers skip its records.";
             vec![
-                Remedy::words("Wait for the producer to end the transaction, or for its timeout."),
+                Remedy::text_only(
+                    "Wait for the producer to end the transaction, or for its timeout.",
+                ),
                 Remedy {
                     body: Some(body.to_string()),
                     command,
@@ -114,7 +116,7 @@ pub(crate) fn remedies(
                 },
             ]
         }
-        "mirrored" => vec![Remedy::words(
+        "mirrored" => vec![Remedy::text_only(
             "End the transaction on the source cluster, and keep fencepost mirror running.",
         )],
         "deciding" | "queued" => {
@@ -123,19 +125,19 @@ pub(crate) fn remedies(
                 let text = format!("Release fault {number}, which is holding the markers.");
                 Remedy::request(&text, request)
             });
-            let again = Remedy {
-                body: Some(WHY.to_owned()),
+            let reconcile = Remedy {
+                body: Some(REASON_BODY.to_owned()),
                 ..Remedy::request(
                     "Run a reconcile pass to retry the markers.",
                     "POST /api/v1/reconcile/run",
                 )
             };
-            release.into_iter().chain([again]).collect()
+            release.into_iter().chain([reconcile]).collect()
         }
         "hanging" => {
             vec![Remedy {
                 command,
-                ..Remedy::words(
+                ..Remedy::text_only(
                     "Write an abort marker to this partition, so that read_committed consumers \
                      skip the transaction's records. Run the command on the broker's host.",
                 )

@@ -35,7 +35,7 @@ fn set_cookie(headers: &HeaderMap, secret: &str, seconds: i64) -> String {
     format!("{name}={secret}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}")
 }
 
-fn presents(headers: &HeaderMap, secret: &str) -> bool {
+fn has_cookie(headers: &HeaderMap, secret: &str) -> bool {
     let cookie = format!("{}={secret}", cookie_name(headers));
     let lines = headers.get_all(COOKIE).into_iter();
     let mut cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
@@ -68,13 +68,13 @@ impl Sessions {
     pub(crate) fn end(&self, headers: &HeaderMap) -> String {
         self.0
             .lock()
-            .retain(|(secret, ..)| !presents(headers, secret));
+            .retain(|(secret, ..)| !has_cookie(headers, secret));
         set_cookie(headers, "", 0)
     }
 
     pub(crate) fn grant(&self, headers: &HeaderMap, now_ms: i64) -> Option<Grant> {
         headers.get(COOKIE)?;
-        let is_valid = |it: &&(String, i64, Grant)| now_ms < it.1 && presents(headers, &it.0);
+        let is_valid = |it: &&(String, i64, Grant)| now_ms < it.1 && has_cookie(headers, &it.0);
         let grant = self.0.lock().iter().find(is_valid)?.2.clone();
         (!grant.revoked.is_cancelled()).then_some(grant)
     }

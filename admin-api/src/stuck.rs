@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::explain::{Known, Looked, Open};
+use crate::explain::{CoordinatorState, OpenTxnState, PartitionSnapshot};
 use crate::model::{
     Age, Finding, Findings, HeldGroup, HeldPartition, SlotGapView, Source, Transaction, age,
-    is_active, shown_state,
+    is_active, reported_state,
 };
 use crate::peers::Query;
-use crate::remedy::{Target, counted, kind, remedies, who};
+use crate::remedy::{Target, counted, describe_producer, describe_standing, remedies};
 use crate::routes::groups::{self, Group, Reader};
 use crate::{App, Problem};
 
@@ -40,34 +40,36 @@ impl Search {
         let (data, mut all, mut served) = (app.txns.data(), 0, 0);
         for name in data.topic_names() {
             let count = data.topic(&name).map_or(0, |it| it.partition_count);
-            all += (0..count).filter(|n| self.wants_place(&name, *n)).count();
+            all += (0..count)
+                .filter(|n| self.matches_partition(&name, *n))
+                .count();
             let led = data.led(&name).into_iter();
             served += led
-                .filter(|it| self.wants_place(&name, it.partition))
+                .filter(|it| self.matches_partition(&name, it.partition))
                 .count();
         }
         (all, served)
     }
 
-    fn wants_place(&self, topic: &str, partition: i32) -> bool {
+    fn matches_partition(&self, topic: &str, partition: i32) -> bool {
         self.topic.as_ref().is_none_or(|it| it == topic)
             && self.partition.is_none_or(|it| it == partition)
     }
 
-    fn wants_id(&self, id: Option<&str>) -> bool {
+    fn matches_id(&self, id: Option<&str>) -> bool {
         self.transactional_id.is_none() || self.transactional_id.as_deref() == id
     }
 
-    fn wants(&self, finding: &Finding) -> bool {
+    fn matches(&self, finding: &Finding) -> bool {
         finding.age_ms >= self.min_age_ms
             && (!self.only_hanging || finding.cause == "hanging")
-            && self.wants_id(finding.transactional_id.as_deref())
+            && self.matches_id(finding.transactional_id.as_deref())
     }
 }
 
 /// One broker's findings.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Part {
+pub(crate) struct BrokerFindings {
     findings: Vec<Finding>,
     truncated: bool,
     missing_slots: Vec<SlotGapView>,
@@ -80,27 +82,37 @@ pub(crate) struct Part {
 
 /// Keeps the producers at a last stable offset first, then those that have been silent longest.
 /// Returns whether any transaction is left out.
-fn limit(looks: &mut [Looked]) -> bool {
+fn limit_producers(snapshots: &mut [PartitionSnapshot]) -> bool {
     let mut ranks: BTreeMap<i64, (bool, i64)> = BTreeMap::new();
-    for (place, open) in looks.iter().flat_map(|look| look.open.iter().enumerate()) {
-        let rank = (place > 0, open.last_append_ms);
+    for (position, open) in snapshots
+        .iter()
+        .flat_map(|snapshot| snapshot.open.iter().enumerate())
+    {
+        let rank = (position > 0, open.last_append_ms);
         let best = ranks.entry(open.pid).or_insert(rank);
         *best = rank.min(*best);
     }
     let mut ranked: Vec<_> = ranks.into_iter().map(|(pid, rank)| (rank, pid)).collect();
     ranked.sort_unstable();
     let dropped: BTreeSet<_> = ranked.iter().skip(PRODUCERS_MAX).map(|it| it.1).collect();
-    for look in &mut *looks {
-        look.open.retain(|open| !dropped.contains(&open.pid));
+    for snapshot in &mut *snapshots {
+        snapshot.open.retain(|open| !dropped.contains(&open.pid));
     }
-    looks.iter().any(|look| look.open.len() < look.count)
+    snapshots
+        .iter()
+        .any(|snapshot| snapshot.open.len() < snapshot.open_count)
 }
 
-fn finding(app: &App, known: &Known, look: &Looked, open: &Open) -> Finding {
+fn finding(
+    app: &App,
+    coordinators: &CoordinatorState,
+    snapshot: &PartitionSnapshot,
+    open: &OpenTxnState,
+) -> Finding {
     let now_ms = app.txns.now_ms();
-    let txn = known.open_txn(look, open, now_ms);
+    let txn = coordinators.open_txn(snapshot, open, now_ms);
     Finding {
-        remedies: known.remedies(&*app.txns, look, &txn),
+        remedies: coordinators.remedies(&*app.txns, snapshot, &txn),
         cause: txn.standing,
         summary: String::new(),
         transactional_id: txn.transactional_id,
@@ -118,19 +130,24 @@ fn finding(app: &App, known: &Known, look: &Looked, open: &Open) -> Finding {
     }
 }
 
-fn on_partitions(app: &App, known: &Known, looks: &[Looked]) -> Vec<Finding> {
+fn partition_findings(
+    app: &App,
+    coordinators: &CoordinatorState,
+    snapshots: &[PartitionSnapshot],
+) -> Vec<Finding> {
     let mut found = BTreeMap::new();
-    for (index, look) in looks.iter().enumerate() {
-        for open in &look.open {
-            let place = (known.standing(look, open) == "hanging").then_some(index);
-            let entry = found.entry((open.pid, place));
-            let one = entry.or_insert_with(|| finding(app, known, look, open));
+    for (index, snapshot) in snapshots.iter().enumerate() {
+        for open in &snapshot.open {
+            let hanging_partition =
+                (coordinators.standing(snapshot, open) == "hanging").then_some(index);
+            let entry = found.entry((open.pid, hanging_partition));
+            let one = entry.or_insert_with(|| finding(app, coordinators, snapshot, open));
             let held = HeldPartition {
-                topic: look.topic.clone(),
-                partition: look.partition,
+                topic: snapshot.topic.clone(),
+                partition: snapshot.partition,
                 first_offset: open.first_offset,
-                last_stable_offset: look.view.last_stable,
-                high_watermark: look.view.high_watermark,
+                last_stable_offset: snapshot.view.last_stable,
+                high_watermark: snapshot.view.high_watermark,
             };
             one.held_back += held.held_back();
             one.partition_count += 1;
@@ -143,7 +160,7 @@ fn on_partitions(app: &App, known: &Known, looks: &[Looked]) -> Vec<Finding> {
 }
 
 /// A transaction that commits offsets blocks its groups even if it has written no record.
-fn on_groups(app: &App, txn: Transaction) -> Finding {
+fn group_finding(app: &App, txn: Transaction) -> Finding {
     let cause = match &*txn.next.action {
         "abort-by-timeout" => "ongoing",
         "await-brokers" => "queued",
@@ -188,9 +205,9 @@ fn on_groups(app: &App, txn: Transaction) -> Finding {
 fn merge(findings: &mut Vec<Finding>) -> bool {
     let mut merged: BTreeMap<_, Finding> = BTreeMap::new();
     for one in findings.drain(..) {
-        let place = one.partitions.first().filter(|_| one.cause == "hanging");
-        let place = place.map(|it| (it.topic.clone(), it.partition));
-        match merged.entry((one.producer_id, one.txn_seq, place)) {
+        let hanging_partition = one.partitions.first().filter(|_| one.cause == "hanging");
+        let hanging_partition = hanging_partition.map(|it| (it.topic.clone(), it.partition));
+        match merged.entry((one.producer_id, one.txn_seq, hanging_partition)) {
             Entry::Vacant(entry) => drop(entry.insert(one)),
             Entry::Occupied(entry) => {
                 let all = entry.into_mut();
@@ -209,29 +226,33 @@ fn merge(findings: &mut Vec<Finding>) -> bool {
     findings.drain(findings.len().min(LISTED_MAX)..).len() > 0
 }
 
-pub(crate) async fn own(app: &App, search: Search) -> Result<Part, Problem> {
+pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, Problem> {
     let scope = search.clone();
-    let look = move |app: &App| {
-        let (mut places, _) = app.txns.held_back(usize::MAX);
-        places.retain(|(topic, n)| scope.wants_place(topic, *n));
+    let take_snapshots = move |app: &App| {
+        let (mut partitions, _) = app.txns.held_back(usize::MAX);
+        partitions.retain(|(topic, n)| scope.matches_partition(topic, *n));
         // A topic may have been deleted since.
-        let look = |(topic, n): &(String, i32)| Looked::at(&*app.txns, topic, *n).ok();
-        let mut looks: Vec<_> = places.iter().filter_map(look).collect();
-        (limit(&mut looks), looks)
+        let read_snapshot =
+            |(topic, n): &(String, i32)| PartitionSnapshot::read(&*app.txns, topic, *n).ok();
+        let mut snapshots: Vec<_> = partitions.iter().filter_map(read_snapshot).collect();
+        (limit_producers(&mut snapshots), snapshots)
     };
-    let (truncated, mut looks) = app.beside(look).await?;
-    let known = Known::settled(app, &mut looks).await?;
-    app.beside(move |app| {
-        let mut findings = on_partitions(app, &known, &looks);
+    let (truncated, mut snapshots) = app.run_blocking(take_snapshots).await?;
+    let coordinators = CoordinatorState::fetch_consistent(app, &mut snapshots).await?;
+    app.run_blocking(move |app| {
+        let mut findings = partition_findings(app, &coordinators, &snapshots);
         let hanging = findings.iter().filter(|it| it.cause == "hanging").count();
         let (source, mut staging) = (Source::owner(&*app.txns), BTreeMap::new());
         let gaps = app.txns.visit_active(&mut |id, entry| {
-            let mut owed = entry.owed.iter().flat_map(|owed| owed.entries.values());
-            let has_groups = !entry.groups.is_empty() || owed.any(|it| !it.groups.is_empty());
+            let mut pending = entry
+                .owed
+                .iter()
+                .flat_map(|pending| pending.entries.values());
+            let has_groups = !entry.groups.is_empty() || pending.any(|it| !it.groups.is_empty());
             let stagers = search.stagers.as_ref();
             let is_wanted =
-                stagers.is_none_or(|it| it.contains(&entry.pid.0)) && search.wants_id(Some(id));
-            if has_groups && is_wanted && is_active(shown_state(entry)) {
+                stagers.is_none_or(|it| it.contains(&entry.pid.0)) && search.matches_id(Some(id));
+            if has_groups && is_wanted && is_active(reported_state(entry)) {
                 staging.insert((entry.start_ms, id.clone()), entry.clone());
                 if staging.len() > LISTED_MAX + 1 {
                     staging.pop_last();
@@ -239,10 +260,10 @@ pub(crate) async fn own(app: &App, search: Search) -> Result<Part, Problem> {
             }
         });
         findings.extend(staging.iter().map(|((_, id), entry)| {
-            on_groups(app, Transaction::of(&*app.txns, &source, id, entry))
+            group_finding(app, Transaction::of(&*app.txns, &source, id, entry))
         }));
-        findings.retain(|it| search.wants(it));
-        Part {
+        findings.retain(|it| search.matches(it));
+        BrokerFindings {
             truncated: merge(&mut findings) || truncated,
             findings,
             missing_slots: gaps.into_iter().map(Into::into).collect(),
@@ -254,25 +275,26 @@ pub(crate) async fn own(app: &App, search: Search) -> Result<Part, Problem> {
 }
 
 /// The producers with a staged offset for a wanted partition, in the groups of this broker.
-pub(crate) fn stagers(app: &App, search: &Search) -> Result<BTreeSet<i64>, Problem> {
+pub(crate) fn staging_producers(app: &App, search: &Search) -> Result<BTreeSet<i64>, Problem> {
     let groups = Group::all(app, |_| true)?;
     let staged = groups.iter().flat_map(Group::staged);
-    let wanted = staged.filter(|(_, topic, n)| search.wants_place(topic, *n));
+    let wanted = staged.filter(|(_, topic, n)| search.matches_partition(topic, *n));
     Ok(wanted.map(|(pid, ..)| pid).collect())
 }
 
 /// Sends a query about groups to every broker. Groups that are still loading must not hide the
 /// findings, so a broker that cannot respond is only added to `missing`.
-async fn ask_groups<T: DeserializeOwned + Send + 'static>(
+async fn query_groups<T: DeserializeOwned + Send + 'static>(
     app: &App,
     query: Query,
-    own: impl FnOnce(&App) -> Result<T, Problem> + Send + 'static,
+    local: impl FnOnce(&App) -> Result<T, Problem> + Send + 'static,
     missing: &mut Vec<i32>,
 ) -> Result<Vec<T>, Problem> {
-    let (own, (mut parts, silent)) = tokio::join!(app.beside(own), app.ask_others::<T>(query));
-    missing.extend(silent);
-    match own? {
-        Ok(own) => parts.push(own),
+    let (local, (mut parts, unresponsive)) =
+        tokio::join!(app.run_blocking(local), app.query_peers::<T>(query));
+    missing.extend(unresponsive);
+    match local? {
+        Ok(local) => parts.push(local),
         Err(_) => missing.push(app.txns.broker()),
     }
     Ok(parts)
@@ -310,8 +332,8 @@ fn add_readers(finding: &mut Finding, readers: &[Reader]) {
 }
 
 fn summary(it: &Finding) -> String {
-    let what = kind(&it.cause);
-    let who = who(it.transactional_id.as_deref(), it.producer_id);
+    let description = describe_standing(&it.cause);
+    let producer = describe_producer(it.transactional_id.as_deref(), it.producer_id);
     let effect = match i64::try_from(it.partition_count).unwrap_or(i64::MAX) {
         0 => "Consumer offsets are pending in".to_owned(),
         partitions => format!(
@@ -321,13 +343,13 @@ fn summary(it: &Finding) -> String {
             if it.held_back == 1 { "is" } else { "are" }
         ),
     };
-    let did = if it.txn_seq.is_some() {
+    let verb = if it.txn_seq.is_some() {
         "started"
     } else {
         "last wrote"
     };
     let (age, next) = (Age(it.age_ms), &it.next.text);
-    format!("{effect} {what} of {who}. It {did} {age} ago. {next}")
+    format!("{effect} {description} of {producer}. It {verb} {age} ago. {next}")
 }
 
 /// The findings of the whole cluster.
@@ -335,15 +357,15 @@ pub(crate) async fn find(app: &App, mut search: Search) -> Result<Findings, Prob
     let (min_age_ms, mut missing_brokers) = (search.min_age_ms, Vec::new());
     if search.topic.is_some() || search.partition.is_some() {
         let (query, scope) = (Query::Stagers(search.clone()), search.clone());
-        let own = move |app: &App| stagers(app, &scope);
-        let parts = ask_groups(app, query, own, &mut missing_brokers).await?;
+        let own = move |app: &App| staging_producers(app, &scope);
+        let parts = query_groups(app, query, own, &mut missing_brokers).await?;
         search.stagers = Some(parts.into_iter().flatten().collect());
     }
     // Counted first, so that a topic that is created meanwhile does not seem to be offline.
     let scope = search.clone();
-    let (wanted, _) = app.beside(move |app| scope.count(app)).await?;
-    let others = app.ask_others::<Part>(Query::Stuck(search.clone()));
-    let (all, (parts, missing)) = tokio::join!(own(app, search), others);
+    let (wanted, _) = app.run_blocking(move |app| scope.count(app)).await?;
+    let others = app.query_peers::<BrokerFindings>(Query::Stuck(search.clone()));
+    let (all, (parts, missing)) = tokio::join!(local(app, search), others);
     missing_brokers.extend(missing);
     let mut all = all?;
     for part in parts {
@@ -353,20 +375,20 @@ pub(crate) async fn find(app: &App, mut search: Search) -> Result<Findings, Prob
         SlotGapView::merge(&mut all.missing_slots, &part.missing_slots);
     }
     all.truncated |= merge(&mut all.findings);
-    let mut places: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
+    let mut partitions: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
     for held in all.findings.iter().flat_map(|it| &it.partitions) {
-        (places.entry(held.topic.clone()).or_default()).insert(held.partition);
+        (partitions.entry(held.topic.clone()).or_default()).insert(held.partition);
     }
     let mut readers = Vec::new();
-    if !places.is_empty() {
-        let query = Query::Readers(places.clone());
-        let own = move |app: &App| groups::readers(app, &places);
-        let parts = ask_groups(app, query, own, &mut missing_brokers).await?;
+    if !partitions.is_empty() {
+        let query = Query::Readers(partitions.clone());
+        let local = move |app: &App| groups::readers(app, &partitions);
+        let parts = query_groups(app, query, local, &mut missing_brokers).await?;
         readers.extend(parts.into_iter().flatten());
     }
     missing_brokers.sort_unstable();
     missing_brokers.dedup();
-    app.beside(move |app| {
+    app.run_blocking(move |app| {
         for finding in &mut all.findings {
             add_readers(finding, &readers);
             finding.summary = summary(finding);

@@ -68,9 +68,12 @@ impl Tokens {
     }
 
     /// A token that has both roles is the admin token.
-    pub(crate) fn grant(&self, shown: &str) -> Option<Grant> {
+    pub(crate) fn grant(&self, presented: &str) -> Option<Grant> {
         let all = self.0.read();
-        let grants = all.iter().filter(|it| it.0.is(shown)).map(|it| &it.1);
+        let grants = all
+            .iter()
+            .filter(|it| it.0.matches(presented))
+            .map(|it| &it.1);
         grants.max_by_key(|it| it.role == Role::Admin).cloned()
     }
 }
@@ -78,9 +81,9 @@ impl Tokens {
 /// Logs attempts with an invalid token, at a limited rate. Holds the current window and the number
 /// of attempts in it.
 #[derive(Debug, Default)]
-pub(crate) struct Rejections(Mutex<(i64, u64)>);
+pub(crate) struct InvalidTokenLog(Mutex<(i64, u64)>);
 
-impl Rejections {
+impl InvalidTokenLog {
     /// `what` names the kind of attempt.
     pub(crate) fn log(&self, now_ms: i64, what: &str, who: Option<&str>) {
         let (count, who) = (self.count(now_ms), who.unwrap_or("unknown"));
@@ -106,8 +109,8 @@ mod tests {
 
     #[test]
     fn each_window_counts_from_one() {
-        let rejections = Rejections::default();
-        let counts = [0, 9_999, 10_000, 10_001].map(|now_ms| rejections.count(now_ms));
+        let log = InvalidTokenLog::default();
+        let counts = [0, 9_999, 10_000, 10_001].map(|now_ms| log.count(now_ms));
         assert_eq!(counts, [1, 2, 1, 2]);
     }
 }

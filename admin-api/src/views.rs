@@ -14,13 +14,17 @@ use coordinator::machine::group::GroupError;
 use coordinator::machine::group::offsets::OffsetTable;
 use coordinator::machine::producer::ProducerStates;
 use coordinator::machine::txn::{TxnEntry, TxnError};
-use coordinator::service::cluster::{ClusterNode, Found, QueuedMarkers};
+use coordinator::service::cluster::{BrokerFile, ClusterNode, QueuedMarkers};
 use coordinator::service::txns::SlotGap;
 use coordinator::volume::format::{FencesFile, HistoryLine, IdBlockFile};
 
 use crate::Check;
 pub use crate::data::DataViews;
 pub use crate::model::{ConfigEntry, LedPartition, Record, Topic};
+
+// Released names.
+#[doc(hidden)]
+pub use self::ProducerVisitor as Look;
 
 /// A boxed future that may move between threads.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -86,7 +90,7 @@ pub struct PartitionView {
 }
 
 /// A callback that reads a partition's durable producer state.
-pub type Look<'a> = &'a mut dyn FnMut(&ProducerStates);
+pub type ProducerVisitor<'a> = &'a mut dyn FnMut(&ProducerStates);
 
 /// A partition's high watermark and last stable offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,12 +156,12 @@ pub trait ClusterViews: Send + Sync {
     fn node(&self) -> &ClusterNode;
     /// The live brokers that this one cannot reach, and why.
     fn unreachable(&self) -> BTreeMap<i32, String>;
-    /// Passes a query to the [`Responder`] of another broker, and waits for at most `patience`.
+    /// Passes a query to the [`Responder`] of another broker, and waits for at most `timeout`.
     fn ask(
         &self,
         broker: i32,
         query: String,
-        patience: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<String, String>>;
     /// Sets this broker's responder.
     fn respond_with(&self, responder: Weak<Responder>);
@@ -189,10 +193,10 @@ pub trait TxnViews: Send + Sync + 'static {
     /// The slot of a transactional id.
     fn slot_of(&self, id: &str) -> u32;
     /// Visits every ID that this broker coordinates. Returns the slots that it could not read.
-    fn visit(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap>;
+    fn visit(&self, visitor: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap>;
     /// Like [`Self::visit`], but it may skip ids that have no transaction in progress.
-    fn visit_active(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
-        self.visit(look)
+    fn visit_active(&self, visitor: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
+        self.visit(visitor)
     }
     /// The coordinator's entry for an ID, if it has one.
     ///
@@ -204,7 +208,7 @@ pub trait TxnViews: Send + Sync + 'static {
     /// The state transitions of an ID.
     fn history<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<HistoryView, String>>;
 
-    /// Takes a snapshot of a partition. `look` reads its producers at the same moment, under the
+    /// Takes a snapshot of a partition. `visitor` reads its producers at the same moment, under the
     /// partition lock, so it must be quick.
     ///
     /// # Errors
@@ -213,7 +217,7 @@ pub trait TxnViews: Send + Sync + 'static {
         &self,
         topic: &str,
         partition: i32,
-        look: Look<'_>,
+        visitor: ProducerVisitor<'_>,
     ) -> Result<PartitionView, NoPartition>;
     /// A partition's high watermark and last stable offset; `None` if it cannot be read.
     fn bounds(&self, topic: &str, partition: i32) -> Option<Bounds>;
@@ -228,11 +232,11 @@ pub trait TxnViews: Send + Sync + 'static {
     fn group(&self, group: &str) -> Result<Option<Arc<OffsetTable>>, GroupError>;
 
     /// The fences that brokers have published.
-    fn fences(&self) -> BoxFuture<'_, Result<Vec<Found<FencesFile>>, String>>;
+    fn fences(&self) -> BoxFuture<'_, Result<Vec<BrokerFile<FencesFile>>, String>>;
     /// The markers that are queued for brokers, and how many more there are.
     fn marker_queue(&self) -> BoxFuture<'_, Result<(Vec<QueuedMarkers>, usize), String>>;
     /// The producer ids that brokers have reserved.
-    fn id_blocks(&self) -> BoxFuture<'_, Result<Vec<Found<IdBlockFile>>, String>>;
+    fn id_blocks(&self) -> BoxFuture<'_, Result<Vec<BrokerFile<IdBlockFile>>, String>>;
 
     /// Aborts transaction `txn_seq` of `session` (producer ID and epoch), as a timeout would.
     fn abort<'a>(

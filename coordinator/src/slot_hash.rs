@@ -12,7 +12,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fnv_has_its_published_values() {
+    fn fnv_matches_published_test_vectors() {
         assert_eq!(fnv1a32(b""), 0x811c_9dc5);
         assert_eq!(fnv1a32(b"a"), 0xe40c_292c);
         assert_eq!(fnv1a32(b"foobar"), 0xbf9c_f968);

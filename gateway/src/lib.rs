@@ -35,7 +35,11 @@ pub use broker::{fetch_session, txns};
 pub use config::topic_config;
 pub use handlers::error_code;
 pub use net::{connection, frame, order, server};
-pub use protocol::{admitted, answer_budget, api, features, import, request_budget, turns, wire};
+pub use protocol::{admitted, api, features, import, request_budget, response_budget, turns, wire};
 // For the `fencepost` command and the fuzz targets.
 #[doc(hidden)]
 pub use protocol::{sasl, scram};
+
+// Released names.
+#[doc(hidden)]
+pub use self::response_budget as answer_budget;

@@ -31,11 +31,11 @@ pub type Stack = BoxCloneSyncService<RawRequest, Ordered, Infallible>;
 
 /// Composes the stack around `service`.
 pub fn compose(service: impl ApiService, metrics: &Arc<Metrics>, clock: &Arc<dyn Clock>) -> Stack {
-    guarded(service, metrics, clock, (None, FaultLayer(None)))
+    compose_with_security(service, metrics, clock, (None, FaultLayer(None)))
 }
 
 /// Like [`compose`], with a broker's security settings and injected faults.
-pub(crate) fn guarded(
+pub(crate) fn compose_with_security(
     service: impl ApiService,
     metrics: &Arc<Metrics>,
     clock: &Arc<dyn Clock>,

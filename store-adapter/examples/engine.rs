@@ -148,6 +148,6 @@ async fn main() {
 }
 
 #[test]
-fn the_example_passes_the_suite() {
+fn example_engine_passes_conformance_suite() {
     main();
 }

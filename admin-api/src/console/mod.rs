@@ -1,13 +1,13 @@
 //! The web console. Each page is rendered from responses of the JSON API, which it calls in
 //! process, so the two cannot disagree and both cover the whole cluster.
 
-mod drawings;
-mod frame;
+mod charts;
+mod components;
+mod layout;
+mod page_request;
 mod pages;
-mod parts;
 pub(crate) mod sign_in;
-mod visit;
-mod words;
+mod text;
 
 use axum::Router;
 use axum::extract::Request;
@@ -57,7 +57,7 @@ pub(crate) fn router(app: &App, api: Router) -> Router<App> {
         .route("/ui", home())
         .route("/ui/", home())
         .route(sign_in::PATH, home().post(sign_in::sign_in))
-        .route(sign_in::OUT, post(sign_in::sign_out))
+        .route(sign_in::SIGN_OUT_PATH, post(sign_in::sign_out))
         .route("/ui/stuck", get(stuck::page))
         .route("/ui/reconcile", post(stuck::reconcile))
         .route("/ui/transactions", get(transactions::page))
@@ -65,13 +65,13 @@ pub(crate) fn router(app: &App, api: Router) -> Router<App> {
         .route("/ui/abort", home().post(abort::transaction))
         .route("/ui/abort-hanging", home().post(abort::hanging))
         .route("/ui/topics", get(topics::list))
-        .route("/ui/topics/{topic}", get(topics::one))
+        .route("/ui/topics/{topic}", get(topics::detail_page))
         .route(
             "/ui/topics/{topic}/partitions/{partition}",
             get(partition::page),
         )
         .route("/ui/groups", get(groups::list))
-        .route("/ui/groups/{id}", get(groups::one))
+        .route("/ui/groups/{id}", get(groups::detail_page))
         .route("/ui/cluster", get(cluster::page))
         .route("/ui/audit", get(pages::audit::page))
         .route("/ui/config", get(pages::config::page))

@@ -9,12 +9,12 @@ use maud::html;
 use serde::Deserialize;
 
 use super::Console;
-use super::frame::{brand, document};
-use super::visit::Visit;
+use super::layout::{brand, document};
+use super::page_request::PageRequest;
 use crate::Problem;
 
 pub(super) const PATH: &str = "/ui/sign-in";
-pub(crate) const OUT: &str = "/ui/sign-out";
+pub(crate) const SIGN_OUT_PATH: &str = "/ui/sign-out";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -51,16 +51,16 @@ fn form(next: &str, is_wrong: bool) -> Response {
 
 /// The response to a browser that is not signed in.
 pub(crate) fn required(request: &Request) -> Response {
-    let wanted = request
+    let target = request
         .uri()
         .path_and_query()
         .filter(|_| request.method().is_safe());
-    form(wanted.map_or("/", |it| it.as_str()), false)
+    form(target.map_or("/", |it| it.as_str()), false)
 }
 
 /// Returns `next` if it is a path on this site, or else `/`. Browsers read `//host` and `/\host` as
 /// another site.
-fn local(next: &str) -> &str {
+fn local_path(next: &str) -> &str {
     let is_plain = next.bytes().all(|it| it.is_ascii_graphic() && it != b'\\');
     let is_local = is_plain && next.starts_with('/') && !next.starts_with("//");
     if is_local { next } else { "/" }
@@ -68,17 +68,20 @@ fn local(next: &str) -> &str {
 
 pub(super) async fn sign_in(
     State(Console { app, .. }): State<Console>,
-    visit: Visit,
+    request: PageRequest,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Problem> {
-    let sent: Form = serde_urlencoded::from_bytes(&body).unwrap_or_default();
-    let (next, who) = (local(&sent.next), visit.who.as_deref().unwrap_or("unknown"));
+    let submitted: Form = serde_urlencoded::from_bytes(&body).unwrap_or_default();
+    let (next, who) = (
+        local_path(&submitted.next),
+        request.who.as_deref().unwrap_or("unknown"),
+    );
     let Some(tokens) = &app.tokens else {
         return Ok(Redirect::to(next).into_response());
     };
-    let Some(grant) = tokens.grant(sent.token.trim()) else {
-        (app.wrong_sign_ins).log(app.txns.now_ms(), "a console sign-in", Some(who));
+    let Some(grant) = tokens.grant(submitted.token.trim()) else {
+        (app.invalid_sign_in_log).log(app.txns.now_ms(), "a console sign-in", Some(who));
         return Ok(form(next, true));
     };
     let role = grant.role;

@@ -89,7 +89,7 @@ fn sentence(line: &HistoryLine) -> &'static str {
 
 /// Removes repeated transitions. A Complete* state takes effect before it is stored, so a crash in
 /// between repeats the transition and its line.
-pub(crate) fn once(lines: &mut Vec<HistoryLine>) {
+pub(crate) fn dedup_transitions(lines: &mut Vec<HistoryLine>) {
     let step = |line: &HistoryLine| (line.from, line.to, line.pid, line.epoch, line.txn_seq);
     lines.dedup_by(|line, before| line.from.prepared().is_some() && step(line) == step(before));
 }
@@ -99,8 +99,8 @@ fn is_gap(line: &HistoryLine, before: Option<&HistoryLine>) -> bool {
     let Some(before) = before else {
         return line.from != TxnState::Empty;
     };
-    let reborn = before.cause == "expired" && line.from == TxnState::Empty;
-    before.to != line.from && !reborn
+    let recreated = before.cause == "expired" && line.from == TxnState::Empty;
+    before.to != line.from && !recreated
 }
 
 /// A page of the state transitions of a transactional id.

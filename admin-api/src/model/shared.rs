@@ -1,7 +1,7 @@
 //! Files that brokers write for each other.
 
 use coordinator::machine::producer::id_block::BLOCK_LEN;
-use coordinator::service::cluster::{Found, QueuedMarkers};
+use coordinator::service::cluster::{BrokerFile, QueuedMarkers};
 use coordinator::volume::format::{FencesFile, IdBlockFile};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -50,7 +50,7 @@ pub(crate) struct Fences {
 
 impl FenceFile {
     /// Converts a fence file, listing only the fences of the producer ids in `shown`.
-    pub(crate) fn of(found: &Found<FencesFile>, shown: impl Iterator<Item = i64>) -> Self {
+    pub(crate) fn of(found: &BrokerFile<FencesFile>, shown: impl Iterator<Item = i64>) -> Self {
         let broker = found.broker.0;
         let file = match &found.content {
             Ok(file) => file,
@@ -201,8 +201,8 @@ pub(crate) struct ProducerIds {
     pub(crate) brokers: Vec<IdBlock>,
 }
 
-impl From<Found<IdBlockFile>> for IdBlock {
-    fn from(found: Found<IdBlockFile>) -> Self {
+impl From<BrokerFile<IdBlockFile>> for IdBlock {
+    fn from(found: BrokerFile<IdBlockFile>) -> Self {
         let broker = found.broker.0;
         let first = (i64::from(broker) + 1).saturating_mul(1 << 40);
         let (reserved, error) = match found.content {

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinator::machine::txn::{Client, TopicPartitions as Partitions, TxnEntry, TxnState, shown};
+use coordinator::machine::txn::{
+    Client, TopicPartitions as Partitions, TxnEntry, TxnState, view_of,
+};
 use coordinator::service::txns::{SlotGap, SlotState};
 use coordinator::volume::format::rfc3339;
 use serde::{Deserialize, Serialize};
@@ -122,10 +124,10 @@ pub(crate) struct Transaction {
 
 /// The state that the API reports. A transaction whose markers are pending on other brokers is
 /// still `PrepareCommit` or `PrepareAbort`, whatever state its slot records.
-pub(crate) fn shown_state(entry: &TxnEntry) -> TxnState {
+pub(crate) fn reported_state(entry: &TxnEntry) -> TxnState {
     // Equals the state that `shown` returns, but avoids its clones.
     match entry.owed.first() {
-        Some(owed) if owed.commit => TxnState::PrepareCommit,
+        Some(pending) if pending.commit => TxnState::PrepareCommit,
         Some(_) => TxnState::PrepareAbort,
         None => entry.state,
     }
@@ -157,17 +159,17 @@ impl Transaction {
     /// Converts a coordinator entry. Ages are relative to the time of `source`.
     pub(crate) fn of(views: &dyn TxnViews, source: &Source, id: &str, entry: &TxnEntry) -> Self {
         let now_ms = source.as_of_ms;
-        let shown = shown(entry);
+        let shown = view_of(entry);
         let active = is_active(shown.state);
         let deadline_ms = deadline_ms(entry);
         let age_ms = entry.start_ms.map(|start| age(start, now_ms));
-        let owed = entry.owed.iter().flat_map(|owed| {
-            owed.entries.iter().map(|(broker, one)| OwedView {
+        let pending = entry.owed.iter().flat_map(|pending| {
+            pending.entries.iter().map(|(broker, one)| OwedView {
                 broker: broker.0,
-                txn_seq: owed.txn_seq,
-                producer_id: owed.producer_id.0,
-                producer_epoch: owed.marker_epoch.0,
-                commit: owed.commit,
+                txn_seq: pending.txn_seq,
+                producer_id: pending.producer_id.0,
+                producer_epoch: pending.marker_epoch.0,
+                commit: pending.commit,
                 partitions: partitions_of(&one.partitions),
                 groups: one.groups.iter().map(ToString::to_string).collect(),
             })
@@ -191,8 +193,8 @@ impl Transaction {
             groups: shown.groups.iter().map(ToString::to_string).collect(),
             client: entry.client.as_ref().map(client_of),
             transaction_version: entry.txn_version,
-            owed: owed.collect(),
-            next: next(views, id, entry, now_ms),
+            owed: pending.collect(),
+            next: next_step(views, id, entry, now_ms),
             etag: etag(entry),
         }
     }
@@ -206,24 +208,24 @@ fn deadline_ms(entry: &TxnEntry) -> Option<i64> {
 }
 
 /// What happens next to a transactional id if no one intervenes.
-pub(crate) fn next(views: &dyn TxnViews, id: &str, entry: &TxnEntry, now_ms: i64) -> Next {
+pub(crate) fn next_step(views: &dyn TxnViews, id: &str, entry: &TxnEntry, now_ms: i64) -> Next {
     let (action, at_ms, text) = if entry.state.prepared().is_some() {
-        let again = "Every reconcile pass retries failed writes.";
+        let retry_note = "Every reconcile pass retries failed writes.";
         let holds = views.holds();
         let held = holds.iter().find(|hold| hold.holds(Some(id)));
         let text = match (held.map(|hold| hold.number), views.why_stuck(id)) {
             (Some(fault), _) => {
                 format!("Fault {fault} is holding the markers until it is released.")
             }
-            (None, Some(why)) => format!("Failed to complete the transaction: {why}. {again}"),
-            (None, None) => format!("The markers are being written. {again}"),
+            (None, Some(why)) => format!("Failed to complete the transaction: {why}. {retry_note}"),
+            (None, None) => format!("The markers are being written. {retry_note}"),
         };
         ("write-markers", None, text)
     } else if entry.is_gated() {
         let brokers: Vec<String> = entry
             .owed
             .iter()
-            .flat_map(|owed| owed.entries.keys())
+            .flat_map(|pending| pending.entries.keys())
             .map(|broker| broker.0.to_string())
             .collect();
         let text = format!("Markers are pending on broker {}.", brokers.join(", "));
@@ -292,9 +294,9 @@ impl From<SlotGap> for SlotGapView {
 impl SlotGapView {
     /// Keeps only the slots that another broker cannot read either, preferring the reason that the
     /// slot's owner reports.
-    pub(crate) fn merge(gaps: &mut Vec<Self>, theirs: &[Self]) {
+    pub(crate) fn merge(gaps: &mut Vec<Self>, remote: &[Self]) {
         gaps.retain_mut(|gap| {
-            let same = theirs.iter().find(|other| other.slot == gap.slot);
+            let same = remote.iter().find(|other| other.slot == gap.slot);
             if let Some(same) = same.filter(|same| same.state != "elsewhere") {
                 gap.clone_from(same);
             }

@@ -7,17 +7,17 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header::IF_MATCH;
 use axum::http::{HeaderMap, HeaderValue, Uri};
-use coordinator::machine::txn::{TxnEntry, TxnError, shown};
+use coordinator::machine::txn::{TxnEntry, TxnError, view_of};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Answer;
+use super::ApiResult;
 use super::detail::{find, partitions_of};
-use crate::audit::{Act, Effect};
-use crate::body::{Body, reason};
+use crate::audit::{AuditedRequest, Effect};
+use crate::body::{Body, validate_reason};
 use crate::model::{
     AbortOutcome, AbortPlan, MarkedPartition, PassOutcome, Source, Transaction, Unfinished,
-    shown_state,
+    reported_state,
 };
 use crate::peers::Query;
 use crate::query::{Params, Segments};
@@ -81,24 +81,24 @@ pub(crate) async fn abort(
     uri: Uri,
     headers: HeaderMap,
     body: Body<AbortRequest>,
-) -> Answer<AbortOutcome> {
+) -> ApiResult<AbortOutcome> {
     let dry_run = Params::read(&uri, &["dry_run"])?.flag("dry_run")?;
-    let act = Act {
+    let audit = AuditedRequest {
         who: body.who,
         action: if dry_run { "abort-dry-run" } else { "abort" },
         target: Some(id.clone()),
-        reason: reason(body.content.reason.clone())?,
-        ..Act::default()
+        reason: validate_reason(body.content.reason.clone())?,
+        ..AuditedRequest::default()
     };
     let abort = Abort {
         id,
         dry_run,
         headers,
-        asked: body.content,
+        request: body.content,
     };
-    let within = app.clone();
-    let audited = async move { abort.audited(&within, act).await };
-    app.to_the_end(audited).await?.map(Json)
+    let task_app = app.clone();
+    let audited = async move { abort.run_audited(&task_app, audit).await };
+    app.run_to_completion(audited).await?.map(Json)
 }
 
 /// A parsed abort request.
@@ -106,46 +106,50 @@ struct Abort {
     id: String,
     dry_run: bool,
     headers: HeaderMap,
-    asked: AbortRequest,
+    request: AbortRequest,
 }
 
 impl Abort {
-    async fn audited(&self, app: &App, mut act: Act) -> Result<AbortOutcome, Problem> {
-        let done = self.done(app, &mut act).await;
-        let (effect, status, outcome) = match &done {
+    async fn run_audited(
+        &self,
+        app: &App,
+        mut audit: AuditedRequest,
+    ) -> Result<AbortOutcome, Problem> {
+        let result = self.run(app, &mut audit).await;
+        let (effect, status, outcome) = match &result {
             Ok(done) => (Effect::Changed, 200, done.outcome.clone()),
             Err(problem) => {
                 let status = problem.status();
                 // The abort may have reached the coordinator, so a server error leaves it
                 // uncertain.
-                let unknown = status >= 500 && act.before.is_some();
+                let unknown = status >= 500 && audit.before.is_some();
                 let effect = if unknown {
                     Effect::Unknown
                 } else {
-                    Effect::Nothing
+                    Effect::Unchanged
                 };
                 (effect, status, problem.detail().to_owned())
             }
         };
         let effect = if self.dry_run {
-            Effect::Nothing
+            Effect::Unchanged
         } else {
             effect
         };
         app.audit
-            .note(app.txns.now_ms(), act, effect, status, &outcome);
-        done
+            .record(app.txns.now_ms(), audit, effect, status, &outcome);
+        result
     }
 
-    async fn done(&self, app: &App, act: &mut Act) -> Result<AbortOutcome, Problem> {
-        if !self.dry_run && act.reason.is_none() {
+    async fn run(&self, app: &App, audit: &mut AuditedRequest) -> Result<AbortOutcome, Problem> {
+        if !self.dry_run && audit.reason.is_none() {
             return Err(Problem::invalid("reason", "is required for the audit log"));
         }
         let entry = find(app, &self.id)?;
-        act.before = Some(shown_state(&entry).name().to_owned());
+        audit.before = Some(reported_state(&entry).name().to_owned());
         let source = Source::owner(&*app.txns);
-        let before = self.shown(app, &source, &entry);
-        if !self.is_meant(&entry, &before.etag) {
+        let before = self.view(app, &source, &entry);
+        if !self.preconditions_hold(&entry, &before.etag) {
             return Err(Problem::changed(format!(
                 "txnSeq or If-Match does not match the current transaction, whose txnSeq is {} \
                  and whose ETag is {}; inspect it again",
@@ -154,12 +158,12 @@ impl Abort {
         }
         let plan = plan(app, &entry).await;
         let (outcome, after) = if self.dry_run {
-            would(app, &entry, self.session(&entry))?;
+            validate_dry_run(app, &entry, self.session(&entry))?;
             ("would-abort", None)
         } else {
-            self.carried_out(app, &entry, act).await?
+            self.execute(app, &entry, audit).await?
         };
-        let after = after.map(|entry| self.shown(app, &source, &entry));
+        let after = after.map(|entry| self.view(app, &source, &entry));
         Ok(AbortOutcome {
             source,
             dry_run: self.dry_run,
@@ -173,14 +177,14 @@ impl Abort {
     /// The producer ID and epoch to abort: those in the request, or else the current ones.
     fn session(&self, entry: &TxnEntry) -> (i64, i16) {
         (
-            self.asked.producer_id.unwrap_or(entry.pid.0),
-            self.asked.producer_epoch.unwrap_or(entry.epoch.0),
+            self.request.producer_id.unwrap_or(entry.pid.0),
+            self.request.producer_epoch.unwrap_or(entry.epoch.0),
         )
     }
 
     /// Whether the request's `txnSeq` and `If-Match` preconditions hold.
-    fn is_meant(&self, entry: &TxnEntry, etag: &str) -> bool {
-        let seq = self.asked.txn_seq;
+    fn preconditions_hold(&self, entry: &TxnEntry, etag: &str) -> bool {
+        let seq = self.request.txn_seq;
         let mut tags = self.headers.get_all(IF_MATCH).iter().peekable();
         let tag = |tag: &[u8]| tag == b"*" || tag == etag.as_bytes();
         let any = |value: &HeaderValue| {
@@ -190,25 +194,25 @@ impl Abort {
         seq.is_none_or(|seq| seq == entry.txn_seq) && (tags.peek().is_none() || tags.any(any))
     }
 
-    fn shown(&self, app: &App, source: &Source, entry: &TxnEntry) -> Transaction {
+    fn view(&self, app: &App, source: &Source, entry: &TxnEntry) -> Transaction {
         Transaction::of(&*app.txns, source, &self.id, entry)
     }
 
     /// Aborts only the transaction of `entry`, never the producer's next one.
-    async fn carried_out(
+    async fn execute(
         &self,
         app: &App,
         entry: &TxnEntry,
-        act: &mut Act,
+        audit: &mut AuditedRequest,
     ) -> Result<(&'static str, Option<TxnEntry>), Problem> {
         let (session, txn_seq) = (self.session(entry), entry.txn_seq);
         let aborted = app.txns.abort(&self.id, session, txn_seq).await;
-        let looked = app.txns.transaction(&self.id);
-        let is_known = looked.is_ok();
-        let after = looked.ok().flatten();
-        let state = after.as_ref().map(|after| shown_state(after).name());
-        act.after = state.map(str::to_owned);
-        let another = after.as_ref().is_some_and(|after| after.txn_seq != txn_seq);
+        let lookup = app.txns.transaction(&self.id);
+        let is_known = lookup.is_ok();
+        let after = lookup.ok().flatten();
+        let state = after.as_ref().map(|after| reported_state(after).name());
+        audit.after = state.map(str::to_owned);
+        let is_next_txn = after.as_ref().is_some_and(|after| after.txn_seq != txn_seq);
         match aborted {
             Ok(()) => Ok(("aborted", after)),
             // The abort is durable and only its markers are pending, so this is a success.
@@ -219,10 +223,10 @@ impl Abort {
             Err(TxnError::CoordinatorNotAvailable) if !is_known => Err(Problem::later(
                 "the outcome of the abort is unknown; check the state of the transaction",
             )),
-            Err(TxnError::InvalidTxnState) if another => Err(Problem::changed(
+            Err(TxnError::InvalidTxnState) if is_next_txn => Err(Problem::changed(
                 "the inspected transaction has already ended; the next one was not aborted",
             )),
-            Err(error) => Err(refused(app, error)),
+            Err(error) => Err(rejection(app, error)),
         }
     }
 }
@@ -235,22 +239,22 @@ fn is_decided(before: &TxnEntry, after: Option<&TxnEntry>) -> bool {
 }
 
 /// For a dry run: returns the error with which the abort would be rejected.
-fn would(app: &App, entry: &TxnEntry, session: (i64, i16)) -> Result<(), Problem> {
+fn validate_dry_run(app: &App, entry: &TxnEntry, session: (i64, i16)) -> Result<(), Problem> {
     let error = if session.0 != entry.pid.0 {
         TxnError::InvalidProducerIdMapping
     } else if session.1 != entry.epoch.0 {
         TxnError::ProducerFenced
-    } else if shown_state(entry).prepared().is_some() {
+    } else if reported_state(entry).prepared().is_some() {
         TxnError::ConcurrentTransactions
     } else if entry.state != coordinator::machine::txn::TxnState::Ongoing {
         TxnError::InvalidTxnState
     } else {
         return Ok(());
     };
-    Err(refused(app, error))
+    Err(rejection(app, error))
 }
 
-fn refused(app: &App, error: TxnError) -> Problem {
+fn rejection(app: &App, error: TxnError) -> Problem {
     let detail = match error {
         TxnError::InvalidTxnState => "the transactional id has no open transaction".to_owned(),
         TxnError::ConcurrentTransactions => {
@@ -264,7 +268,9 @@ fn refused(app: &App, error: TxnError) -> Problem {
 
 async fn plan(app: &App, entry: &TxnEntry) -> AbortPlan {
     // An overloaded broker must still abort.
-    let (states, _) = partitions_of(app, &shown(entry)).await.unwrap_or_default();
+    let (states, _) = partitions_of(app, &view_of(entry))
+        .await
+        .unwrap_or_default();
     let partitions = states.into_iter().map(|state| MarkedPartition {
         topic: state.topic,
         partition: state.partition,
@@ -282,15 +288,15 @@ async fn plan(app: &App, entry: &TxnEntry) -> AbortPlan {
 
 /// The pass to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Which {
+enum PassKind {
     Reaper,
     Reconcile,
 }
 
 /// A request to run a pass. Every broker runs it on its own slots.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Run {
-    which: Which,
+pub(crate) struct PassRequest {
+    which: PassKind,
     who: Option<String>,
     reason: Option<String>,
 }
@@ -314,8 +320,8 @@ pub(crate) async fn reaper_run(
     State(app): State<App>,
     uri: Uri,
     body: Body<RunRequest>,
-) -> Answer<PassOutcome> {
-    run(app, &uri, body, Which::Reaper).await
+) -> ApiResult<PassOutcome> {
+    run(app, &uri, body, PassKind::Reaper).await
 }
 
 /// Retry the pending markers of all decided transactions.
@@ -338,19 +344,24 @@ pub(crate) async fn reconcile_run(
     State(app): State<App>,
     uri: Uri,
     body: Body<RunRequest>,
-) -> Answer<PassOutcome> {
-    run(app, &uri, body, Which::Reconcile).await
+) -> ApiResult<PassOutcome> {
+    run(app, &uri, body, PassKind::Reconcile).await
 }
 
-async fn run(app: App, uri: &Uri, body: Body<RunRequest>, which: Which) -> Answer<PassOutcome> {
+async fn run(
+    app: App,
+    uri: &Uri,
+    body: Body<RunRequest>,
+    which: PassKind,
+) -> ApiResult<PassOutcome> {
     Params::read(uri, &[])?;
-    let run = Run {
+    let run = PassRequest {
         which,
         who: body.who,
-        reason: reason(body.content.reason)?,
+        reason: validate_reason(body.content.reason)?,
     };
-    let others = app.ask_others::<PassOutcome>(Query::Run(run.clone()));
-    let (own, (parts, missing)) = tokio::join!(run_here(&app, run), others);
+    let others = app.query_peers::<PassOutcome>(Query::Run(run.clone()));
+    let (own, (parts, missing)) = tokio::join!(run_local(&app, run), others);
     let mut all = own?;
     for part in parts {
         all.done.extend(part.done);
@@ -362,30 +373,30 @@ async fn run(app: App, uri: &Uri, body: Body<RunRequest>, which: Which) -> Answe
     Ok(Json(all))
 }
 
-pub(crate) async fn run_here(app: &App, run: Run) -> Result<PassOutcome, Problem> {
-    let Run { which, who, reason } = run;
+pub(crate) async fn run_local(app: &App, run: PassRequest) -> Result<PassOutcome, Problem> {
+    let PassRequest { which, who, reason } = run;
     let action = match which {
-        Which::Reaper => "reaper-run",
-        Which::Reconcile => "reconcile-run",
+        PassKind::Reaper => "reaper-run",
+        PassKind::Reconcile => "reconcile-run",
     };
-    let act = Act {
+    let audit = AuditedRequest {
         who,
         action,
         reason,
-        ..Act::default()
+        ..AuditedRequest::default()
     };
-    let within = app.clone();
+    let task_app = app.clone();
     let run = async move {
         let pass = match which {
-            Which::Reaper => within.txns.reap().await,
-            Which::Reconcile => within.txns.reconcile().await,
+            PassKind::Reaper => task_app.txns.reap().await,
+            PassKind::Reconcile => task_app.txns.reconcile().await,
         };
-        ran(&within, act, pass)
+        audit_pass(&task_app, audit, pass)
     };
-    app.to_the_end(run).await
+    app.run_to_completion(run).await
 }
 
-fn ran(app: &App, act: Act, pass: Pass) -> PassOutcome {
+fn audit_pass(app: &App, audit: AuditedRequest, pass: Pass) -> PassOutcome {
     let outcome = format!(
         "{} completed, {} unfinished, {} left for the next pass",
         pass.done.len(),
@@ -396,10 +407,10 @@ fn ran(app: &App, act: Act, pass: Pass) -> PassOutcome {
         (false, _) => Effect::Changed,
         // A transaction that failed to complete may still have been decided.
         (true, false) => Effect::Unknown,
-        (true, true) => Effect::Nothing,
+        (true, true) => Effect::Unchanged,
     };
     app.audit
-        .note(app.txns.now_ms(), act, effect, 200, &outcome);
+        .record(app.txns.now_ms(), audit, effect, 200, &outcome);
     let failed = pass.failed.into_iter();
     let unfinished = failed.map(|(transactional_id, reason)| Unfinished {
         transactional_id,

@@ -6,7 +6,7 @@ use axum::response::Response;
 
 use crate::model::{Audit, AuditEntry, Source};
 use crate::peers::Query;
-use crate::query::{Key, Page, Params, listed};
+use crate::query::{Key, Page, Params, page_response};
 use crate::{App, Problem};
 
 /// List the audit log, newest first.
@@ -28,8 +28,10 @@ use crate::{App, Problem};
     )
 )]
 pub(crate) async fn audit(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
-    let mut audit = own(&app, &uri)?;
-    let (parts, missing) = app.ask_others::<Audit>(Query::Audit(uri.to_string())).await;
+    let mut audit = local(&app, &uri)?;
+    let (parts, missing) = app
+        .query_peers::<Audit>(Query::Audit(uri.to_string()))
+        .await;
     let mut page = page(&uri)?;
     page.add(audit.entries, audit.next_page_token.is_some(), key);
     for part in parts {
@@ -38,11 +40,11 @@ pub(crate) async fn audit(State(app): State<App>, uri: Uri) -> Result<Response, 
     }
     (audit.entries, audit.next_page_token) = page.take("audit");
     audit.missing_brokers = missing;
-    Ok(listed(&uri, audit.next_page_token.as_ref(), &audit))
+    Ok(page_response(&uri, audit.next_page_token.as_ref(), &audit))
 }
 
 /// This broker's part of the log.
-pub(crate) fn own(app: &App, uri: &Uri) -> Result<Audit, Problem> {
+pub(crate) fn local(app: &App, uri: &Uri) -> Result<Audit, Problem> {
     let mut page = page(uri)?;
     let is_shared = app.txns.cluster().is_some_and(|it| it.node().is_shared());
     let forgotten = app.audit.visit(|entry| {

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 
-use super::{Answer, faults};
+use super::{ApiResult, faults};
 use crate::model::{BrokerHealth, CheckResult, Cluster, ClusterHealth, Config, Source};
 use crate::peers::Query;
 use crate::query::Params;
@@ -20,14 +20,14 @@ use crate::{App, Problem};
         (status = 404, body = Problem, content_type = "application/problem+json")
     )
 )]
-pub(crate) async fn cluster(State(app): State<App>, uri: Uri) -> Answer<Cluster> {
+pub(crate) async fn cluster(State(app): State<App>, uri: Uri) -> ApiResult<Cluster> {
     Params::read(&uri, &[])?;
     let views = app.txns.cluster();
     let views = views.ok_or_else(|| Problem::no_such("this broker is not part of a cluster"))?;
     Ok(Json(Cluster::of(Source::file(&*app.txns), views)))
 }
 
-pub(crate) fn own_health(app: &App) -> BrokerHealth {
+pub(crate) fn local_health(app: &App) -> BrokerHealth {
     let problems = app.views.checks().into_iter().filter_map(|check| {
         Some(CheckResult {
             name: check.name.to_owned(),
@@ -51,10 +51,10 @@ pub(crate) fn own_health(app: &App) -> BrokerHealth {
         (status = 200, body = ClusterHealth)
     )
 )]
-pub(crate) async fn health(State(app): State<App>, uri: Uri) -> Answer<ClusterHealth> {
+pub(crate) async fn health(State(app): State<App>, uri: Uri) -> ApiResult<ClusterHealth> {
     Params::read(&uri, &[])?;
-    let (mut brokers, missing_brokers) = app.ask_others(Query::Health).await;
-    brokers.push(own_health(&app));
+    let (mut brokers, missing_brokers) = app.query_peers(Query::Health).await;
+    brokers.push(local_health(&app));
     brokers.sort_by_key(|it| it.broker);
     Ok(Json(ClusterHealth {
         source: Source::owner(&*app.txns),
@@ -72,7 +72,7 @@ pub(crate) async fn health(State(app): State<App>, uri: Uri) -> Answer<ClusterHe
         (status = 200, body = Config)
     )
 )]
-pub(crate) async fn config(State(app): State<App>, uri: Uri) -> Answer<Config> {
+pub(crate) async fn config(State(app): State<App>, uri: Uri) -> ApiResult<Config> {
     Params::read(&uri, &[])?;
     Ok(Json(Config {
         source: Source::owner(&*app.txns),

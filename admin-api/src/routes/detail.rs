@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::header::ETAG;
 use axum::http::{HeaderValue, Uri};
 use axum::response::{IntoResponse, Response};
-use coordinator::machine::txn::{Shown, TxnEntry, shown};
+use coordinator::machine::txn::{TxnEntry, TxnView, view_of};
 use coordinator::volume::format::{Extra, TxnEntryFile};
 
 use super::offsets::staged_offsets;
@@ -67,7 +67,7 @@ pub(crate) async fn one(
     let transaction = Transaction::of(&*app.txns, &source, &id, &entry);
     // Include partitions whose markers other brokers have yet to write, even if the slot has moved
     // on.
-    let shown = shown(&entry);
+    let shown = view_of(&entry);
     let (partition_states, partitions_missing) = partitions_of(&app, &shown).await?;
     let etag = HeaderValue::from_str(&transaction.etag).ok();
     let detail = TransactionDetail {
@@ -78,27 +78,27 @@ pub(crate) async fn one(
         staged: groups_of(&app, &shown).await,
         slot_entry: serde_json::json!(TxnEntryFile::of(&entry, &Extra::new())),
     };
-    let mut answer = Json(detail).into_response();
+    let mut response = Json(detail).into_response();
     if let Some(etag) = etag {
-        answer.headers_mut().insert(ETAG, etag);
+        response.headers_mut().insert(ETAG, etag);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// A transaction's staged offsets, according to the coordinators of its groups.
-async fn groups_of(app: &App, txn: &Shown) -> Vec<StagedGroup> {
+async fn groups_of(app: &App, txn: &TxnView) -> Vec<StagedGroup> {
     let groups: Vec<String> = txn.groups.iter().map(ToString::to_string).collect();
     let mut all = staged(&*app.txns, groups.clone(), txn.pid.0);
     if all.iter().any(|group| group.offsets.is_none()) {
         let (parts, _) = app
-            .ask_others::<Vec<StagedGroup>>(Query::Staged(groups, txn.pid.0))
+            .query_peers::<Vec<StagedGroup>>(Query::Staged(groups, txn.pid.0))
             .await;
         for part in parts {
             let known = all
                 .iter_mut()
                 .zip(part)
-                .filter(|(_, theirs)| theirs.offsets.is_some());
-            known.for_each(|(own, theirs)| *own = theirs);
+                .filter(|(_, remote)| remote.offsets.is_some());
+            known.for_each(|(own, remote)| *own = remote);
         }
     }
     all
@@ -127,15 +127,17 @@ pub(crate) fn staged(views: &dyn TxnViews, groups: Vec<String>, pid: i64) -> Vec
 }
 
 /// The partitions of a transaction as their leaders see them.
-pub(super) async fn partitions_of(app: &App, txn: &Shown) -> Result<States, Problem> {
+pub(super) async fn partitions_of(app: &App, txn: &TxnView) -> Result<States, Problem> {
     let all = txn.partitions.iter();
     let all = all.flat_map(|(topic, numbers)| numbers.iter().map(|n| (topic.to_string(), *n)));
     let (all, pid) = (all.take(PARTITIONS_SHOWN_MAX).collect(), txn.pid.0);
-    let (mut found, mut missing) = app.beside(move |app| states(&*app.txns, all, pid)).await?;
+    let (mut found, mut missing) = app
+        .run_blocking(move |app| local_states(&*app.txns, all, pid))
+        .await?;
     let key = |one: &MissingPartition| (one.topic.clone(), one.partition);
-    let mut theirs = elsewhere(app, missing.iter().map(key).collect(), pid).await;
+    let mut remote = remote_states(app, missing.iter().map(key).collect(), pid).await;
     missing.retain(|one| {
-        theirs
+        remote
             .remove(&key(one))
             .map(|state| found.push(state))
             .is_none()
@@ -145,7 +147,7 @@ pub(super) async fn partitions_of(app: &App, txn: &Shown) -> Result<States, Prob
 }
 
 /// The state of those of `partitions` that other brokers lead.
-pub(super) async fn elsewhere(
+pub(super) async fn remote_states(
     app: &App,
     partitions: Vec<(String, i32)>,
     pid: i64,
@@ -154,7 +156,7 @@ pub(super) async fn elsewhere(
         return BTreeMap::new();
     }
     let (parts, _) = app
-        .ask_others::<Vec<PartitionState>>(Query::Partitions(partitions, pid))
+        .query_peers::<Vec<PartitionState>>(Query::Partitions(partitions, pid))
         .await;
     let keyed = |state: PartitionState| ((state.topic.clone(), state.partition), state);
     parts.into_iter().flatten().map(keyed).collect()
@@ -162,7 +164,11 @@ pub(super) async fn elsewhere(
 
 /// The state of each partition, with the producer's open transaction on it. Partitions that this
 /// broker cannot read are returned as missing.
-pub(crate) fn states(views: &dyn TxnViews, partitions: Vec<(String, i32)>, pid: i64) -> States {
+pub(crate) fn local_states(
+    views: &dyn TxnViews,
+    partitions: Vec<(String, i32)>,
+    pid: i64,
+) -> States {
     let (mut shown, mut missing) = (Vec::new(), Vec::new());
     for (topic, partition) in partitions {
         let mut first_offset = None;

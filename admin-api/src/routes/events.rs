@@ -18,7 +18,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::transactions::Filter;
 use crate::audit::Caller;
-use crate::listener::{Answering, Line};
+use crate::listener::{ConnectionState, InFlightGuard};
 use crate::model::{HistoryEntry, TransitionEvent};
 use crate::peers::Query;
 use crate::tokens::Grant;
@@ -61,15 +61,15 @@ fn event(name: &str, cursor: &Cursor, data: &str) -> String {
 }
 
 /// A broker's transitions and its next sequence number. A broker that the cursor does not name
-/// yields what it has from `otherwise` on.
-pub(crate) fn own(app: &App, cursor: &Cursor, otherwise: u64) -> Option<Pulled> {
+/// yields what it has from `default_from` on.
+pub(crate) fn local_events(app: &App, cursor: &Cursor, default_from: u64) -> Option<BrokerEvents> {
     let broker = app.txns.broker();
-    let from = cursor.get(&broker).copied().unwrap_or(otherwise);
+    let from = cursor.get(&broker).copied().unwrap_or(default_from);
     let (lines, next) = app.txns.data().events(from)?;
     Some((broker, lines, next))
 }
 
-type Pulled = (i32, Vec<HistoryLine>, u64);
+type BrokerEvents = (i32, Vec<HistoryLine>, u64);
 
 struct Stream {
     app: App,
@@ -77,21 +77,21 @@ struct Stream {
     cursor: Cursor,
     /// The first chunk.
     start: Option<String>,
-    is_over: bool,
-    line: Option<Arc<Line>>,
+    is_finished: bool,
+    connection: Option<Arc<ConnectionState>>,
     /// Protects the connection from eviction.
-    answering: Option<Answering>,
-    _place: OwnedSemaphorePermit,
+    in_flight: Option<InFlightGuard>,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Stream {
     /// The new events as text, and whether any were missed. `None` once the broker stops.
-    async fn pull(&mut self, otherwise: u64) -> Option<(String, bool)> {
-        let own = own(&self.app, &self.cursor, otherwise)?;
-        let query = Query::Events(self.cursor.clone(), otherwise);
-        let (parts, _) = self.app.ask_others::<Pulled>(query).await;
+    async fn pull(&mut self, default_from: u64) -> Option<(String, bool)> {
+        let local = local_events(&self.app, &self.cursor, default_from)?;
+        let query = Query::Events(self.cursor.clone(), default_from);
+        let (parts, _) = self.app.query_peers::<BrokerEvents>(query).await;
         let (mut all, mut is_missed) = (Vec::new(), false);
-        for (broker, lines, next) in parts.into_iter().chain([own]) {
+        for (broker, lines, next) in parts.into_iter().chain([local]) {
             let first = next.saturating_sub(lines.len() as u64);
             is_missed |= (self.cursor.insert(broker, first)).is_some_and(|from| from != first);
             all.push((broker, lines));
@@ -104,7 +104,7 @@ impl Stream {
         for (broker, lines) in all {
             for line in lines {
                 self.cursor.entry(broker).and_modify(|next| *next += 1);
-                if self.filter.lets_transition(&line) {
+                if self.filter.matches_transition(&line) {
                     let data = TransitionEvent {
                         transactional_id: &line.transactional_id,
                         broker,
@@ -123,10 +123,10 @@ impl Stream {
 
     async fn next(&mut self) -> Option<String> {
         if let Some(start) = self.start.take() {
-            self.answering = self.line.as_ref().map(Line::answer);
+            self.in_flight = self.connection.as_ref().map(ConnectionState::begin_request);
             return Some(start);
         }
-        if self.is_over {
+        if self.is_finished {
             return None;
         }
         for _ in 0..QUIET_POLLS_MAX {
@@ -135,7 +135,7 @@ impl Stream {
             let (text, is_missed) = self.pull(0).await?;
             if is_missed {
                 // Its id resumes at the oldest event that is still kept.
-                self.is_over = true;
+                self.is_finished = true;
                 return text.split_inclusive("\n\n").next().map(str::to_owned);
             }
             if !text.is_empty() {
@@ -185,16 +185,16 @@ pub(crate) async fn events(
         None => Some(Cursor::new()),
     };
     let invalid = || Problem::invalid("Last-Event-ID", "must be the id of an earlier event");
-    let place = Arc::clone(&app.streams).try_acquire_owned();
+    let permit = Arc::clone(&app.stream_permits).try_acquire_owned();
     let mut stream = Stream {
         cursor: cursor.ok_or_else(invalid)?,
-        _place: place.map_err(|_| Problem::later("too many open event streams; retry later"))?,
+        _permit: permit.map_err(|_| Problem::later("too many open event streams; retry later"))?,
         app,
         filter,
         start: None,
-        is_over: false,
-        line: caller.map(|caller| Arc::clone(&caller.line)),
-        answering: None,
+        is_finished: false,
+        connection: caller.map(|caller| Arc::clone(&caller.connection)),
+        in_flight: None,
     };
     let pulled = stream.pull(u64::MAX).await;
     let (start, _) = pulled.ok_or_else(|| Problem::later("the broker is shutting down"))?;

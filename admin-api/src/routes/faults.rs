@@ -8,9 +8,9 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::Answer;
-use crate::audit::{self, Act, Effect};
-use crate::body::{Body, reason};
+use super::ApiResult;
+use crate::audit::{self, AuditedRequest, Effect};
+use crate::body::{Body, validate_reason};
 use crate::model::{FaultList, Source};
 use crate::query::{Params, Segments};
 use crate::views::HoldView;
@@ -63,7 +63,7 @@ fn inject(app: &App, rule: FaultRule) -> Result<Fault, FaultError> {
     hold.map(Fault::from).ok_or(FaultError::TooMany)
 }
 
-fn enabled(app: &App) -> Result<(), Problem> {
+fn require_enabled(app: &App) -> Result<(), Problem> {
     if app.faults {
         return Ok(());
     }
@@ -83,8 +83,8 @@ fn enabled(app: &App) -> Result<(), Problem> {
             description = "The broker was started without `--enable-faults`.")
     )
 )]
-pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Answer<FaultList> {
-    enabled(&app)?;
+pub(crate) async fn list(State(app): State<App>, uri: Uri) -> ApiResult<FaultList> {
+    require_enabled(&app)?;
     Params::read(&uri, &[])?;
     Ok(Json(FaultList {
         source: Source::owner(&*app.txns),
@@ -120,25 +120,30 @@ pub(crate) async fn add(
     uri: Uri,
     body: Body<FaultRequest>,
 ) -> Result<(StatusCode, Json<Fault>), Problem> {
-    enabled(&app)?;
+    require_enabled(&app)?;
     Params::read(&uri, &[])?;
-    let asked = body.content;
-    let rule = FaultRule::deserialize(asked.rule)
+    let request = body.content;
+    let rule = FaultRule::deserialize(request.rule)
         .map_err(|error| Problem::bad_request(format!("invalid fault: {error}")))?;
-    let act = Act {
+    let request_audit = AuditedRequest {
         who: body.who,
         action: "fault-add",
         target: rule.transactional_id.clone(),
-        reason: reason(asked.reason)?,
-        ..Act::default()
+        reason: validate_reason(request.reason)?,
+        ..AuditedRequest::default()
     };
     let fault = inject(&app, rule).map_err(|error| match error {
         FaultError::Invalid(field, why) => Problem::invalid(field, why),
         FaultError::TooMany => Problem::conflict(error.to_string()),
     })?;
     let outcome = format!("injected fault {} ({})", fault.id, fault.rule.kind);
-    app.audit
-        .note(app.txns.now_ms(), act, Effect::Changed, 201, &outcome);
+    app.audit.record(
+        app.txns.now_ms(),
+        request_audit,
+        Effect::Changed,
+        201,
+        &outcome,
+    );
     Ok((StatusCode::CREATED, Json(fault)))
 }
 
@@ -160,23 +165,28 @@ pub(crate) async fn release(
     Segments(id): Segments<u64>,
     parts: Parts,
 ) -> Result<StatusCode, Problem> {
-    enabled(&app)?;
+    require_enabled(&app)?;
     Params::read(&parts.uri, &[])?;
     let found = app.txns.release(id) || app.txns.faults().is_some_and(|faults| faults.remove(id));
     let (effect, status, outcome) = if found {
         (Effect::Changed, StatusCode::NO_CONTENT, "released")
     } else {
         let outcome = "the fault does not exist";
-        (Effect::Nothing, StatusCode::NOT_FOUND, outcome)
+        (Effect::Unchanged, StatusCode::NOT_FOUND, outcome)
     };
-    let act = Act {
+    let request_audit = AuditedRequest {
         who: audit::caller(&parts),
         action: "fault-release",
         target: Some(id.to_string()),
-        ..Act::default()
+        ..AuditedRequest::default()
     };
-    app.audit
-        .note(app.txns.now_ms(), act, effect, status.as_u16(), outcome);
+    app.audit.record(
+        app.txns.now_ms(),
+        request_audit,
+        effect,
+        status.as_u16(),
+        outcome,
+    );
     if found {
         Ok(status)
     } else {

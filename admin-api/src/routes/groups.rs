@@ -14,14 +14,14 @@ use coordinator::machine::group::{GroupError, GroupType};
 use coordinator::service::groups::Groups;
 use serde::{Deserialize, Serialize};
 
-use super::Answer;
+use super::ApiResult;
 use super::offsets::lag;
-use crate::data::Ends;
+use crate::data::TopicOffsets;
 use crate::model::{
     GroupDetail, GroupList, GroupMember, GroupSummary, LedPartition, Source, TopicPartitions,
 };
 use crate::peers::Query;
-use crate::query::{Key, Page, Params, Segments, listed};
+use crate::query::{Key, Page, Params, Segments, page_response};
 use crate::{App, Problem};
 
 const FILTERS: [&str; 4] = ["id_contains", "topic", "page_size", "page_token"];
@@ -130,12 +130,12 @@ impl Group {
         self.members().flat_map(|it| it.assignment)
     }
 
-    fn summary(&self, app: &App, ends: &Ends) -> GroupSummary {
+    fn summary(&self, app: &App, offsets: &TopicOffsets) -> GroupSummary {
         let sum = |end: fn(&LedPartition) -> i64| {
             let mut committed = self.committed().peekable();
             committed.peek()?;
             committed.try_fold(0_i64, |sum, (topic, n, offset)| {
-                Some(sum.saturating_add(lag(offset, end(ends.get(topic, n)?))))
+                Some(sum.saturating_add(lag(offset, end(offsets.get(topic, n)?))))
             })
         };
         let (group_type, state, protocol_type) = match &self.membership {
@@ -224,17 +224,17 @@ pub(crate) fn readers(
 ) -> Result<Vec<Reader>, Problem> {
     let reader = |group: Group| {
         let mut offsets: BTreeMap<String, BTreeMap<_, _>> = BTreeMap::new();
-        let mut note = |topic: &str, partition, offset| {
+        let mut record = |topic: &str, partition, offset| {
             if wanted.get(topic).is_some_and(|it| it.contains(&partition)) {
                 (offsets.entry(topic.to_owned()).or_default()).insert(partition, offset);
             }
         };
         for TopicPartitions { topic, partitions } in group.assigned() {
             for n in partitions {
-                note(&topic, n, -1);
+                record(&topic, n, -1);
             }
         }
-        (group.committed()).for_each(|(topic, n, offset)| note(topic, n, offset));
+        (group.committed()).for_each(|(topic, n, offset)| record(topic, n, offset));
         (!offsets.is_empty()).then(|| Reader {
             group: group.id.clone(),
             members: group.member_count(),
@@ -246,7 +246,7 @@ pub(crate) fn readers(
 }
 
 /// This broker's part of the list.
-pub(crate) async fn own(app: &App, uri: Uri) -> Result<GroupList, Problem> {
+pub(crate) async fn local(app: &App, uri: Uri) -> Result<GroupList, Problem> {
     let select = move |app: &App| {
         let params = Params::read(&uri, &FILTERS)?;
         let (part, topic) = (params.one("id_contains")?, params.one("topic")?);
@@ -258,12 +258,12 @@ pub(crate) async fn own(app: &App, uri: Uri) -> Result<GroupList, Problem> {
         }
         Ok::<_, Problem>((page.matched, page.take("id")))
     };
-    let (matched, (groups, next_page_token)) = app.beside(select).await??;
-    let ends = Ends::of(app, groups.iter().flat_map(Group::topics).collect()).await?;
-    app.beside(move |app| GroupList {
+    let (matched, (groups, next_page_token)) = app.run_blocking(select).await??;
+    let offsets = TopicOffsets::fetch(app, groups.iter().flat_map(Group::topics).collect()).await?;
+    app.run_blocking(move |app| GroupList {
         source: Source::owner(&*app.txns),
         matched,
-        groups: groups.iter().map(|it| it.summary(app, &ends)).collect(),
+        groups: groups.iter().map(|it| it.summary(app, &offsets)).collect(),
         next_page_token,
         missing_brokers: Vec::new(),
     })
@@ -287,9 +287,9 @@ pub(crate) async fn own(app: &App, uri: Uri) -> Result<GroupList, Problem> {
     )
 )]
 pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
-    let mut list = own(&app, uri.clone()).await?;
+    let mut list = local(&app, uri.clone()).await?;
     let (parts, missing) = app
-        .ask_others::<GroupList>(Query::Groups(uri.to_string()))
+        .query_peers::<GroupList>(Query::Groups(uri.to_string()))
         .await;
     let mut page = Page::new(Params::read(&uri, &FILTERS)?.page("id")?);
     let key = |it: &GroupSummary| Key(0, it.group.clone());
@@ -300,7 +300,7 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, P
     }
     (list.groups, list.next_page_token) = page.take("id");
     list.missing_brokers = missing;
-    Ok(listed(&uri, list.next_page_token.as_ref(), &list))
+    Ok(page_response(&uri, list.next_page_token.as_ref(), &list))
 }
 
 /// Get a consumer group and its members.
@@ -320,18 +320,18 @@ pub(crate) async fn one(
     State(app): State<App>,
     Segments(id): Segments<String>,
     uri: Uri,
-) -> Answer<GroupDetail> {
+) -> ApiResult<GroupDetail> {
     Params::read(&uri, &[])?;
     let group = Group::read(&app, &id)?;
-    let ends = Ends::of(&app, group.topics().collect()).await?;
-    app.beside(move |app| {
+    let offsets = TopicOffsets::fetch(&app, group.topics().collect()).await?;
+    app.run_blocking(move |app| {
         let (protocol, roster) = match &group.membership {
             Membership::Classic(it) => (it.protocol_name.as_deref(), None),
             Membership::Consumer(it, _) => (Some(it.assignor.name()), Some(it)),
         };
         Json(GroupDetail {
             source: Source::owner(&*app.txns),
-            summary: group.summary(app, &ends),
+            summary: group.summary(app, &offsets),
             protocol: protocol.map(str::to_owned),
             group_epoch: roster.map(|it| it.epoch),
             assignment_epoch: roster.map(|it| it.assignment_epoch),

@@ -129,4 +129,4 @@ async fn openapi(State(_): State<App>, uri: Uri) -> Result<Response, Problem> {
 }
 
 /// The result of an API handler.
-pub(crate) type Answer<T> = Result<Json<T>, Problem>;
+pub(crate) type ApiResult<T> = Result<Json<T>, Problem>;

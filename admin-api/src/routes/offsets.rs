@@ -5,9 +5,9 @@ use axum::http::Uri;
 use axum::response::Response;
 use coordinator::machine::group::offsets::{OffsetTable, StagedTxn};
 
-use super::detail::elsewhere;
+use super::detail::remote_states;
 use crate::model::{GroupOffset, GroupOffsets, PendingOffset, PendingTxn, Source};
-use crate::query::{Key, Page, Params, Segments, listed};
+use crate::query::{Key, Page, Params, Segments, page_response};
 use crate::{App, Problem};
 
 /// Maximum transactions per group whose staged offsets are examined.
@@ -36,18 +36,20 @@ pub(crate) async fn offsets(
     Segments(group): Segments<String>,
     uri: Uri,
 ) -> Result<Response, Problem> {
-    let asked = uri.clone();
-    let mut page = app.beside(move |app| page(app, group, &asked)).await??;
+    let request_uri = uri.clone();
+    let mut page = app
+        .run_blocking(move |app| page(app, group, &request_uri))
+        .await??;
     let key = |one: &GroupOffset| (one.topic.clone(), one.partition);
     let unknown = page.offsets.iter().filter(|one| one.lag.is_none());
-    let theirs = elsewhere(&app, unknown.map(key).collect(), -1).await;
+    let remote = remote_states(&app, unknown.map(key).collect(), -1).await;
     for one in &mut page.offsets {
-        if let Some(state) = theirs.get(&key(one)) {
+        if let Some(state) = remote.get(&key(one)) {
             one.lag = Some(lag(one.offset, state.high_watermark));
             one.lag_to_last_stable = Some(lag(one.offset, state.last_stable_offset));
         }
     }
-    Ok(listed(&uri, page.next_page_token.as_ref(), &page))
+    Ok(page_response(&uri, page.next_page_token.as_ref(), &page))
 }
 
 pub(crate) fn lag(offset: i64, end: i64) -> i64 {

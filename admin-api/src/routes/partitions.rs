@@ -5,11 +5,11 @@ use axum::http::Uri;
 use axum::response::Response;
 use axum::{Extension, Json};
 
-use super::Answer;
+use super::ApiResult;
 use crate::explain::explain;
 use crate::forward::HidesContents;
 use crate::model::{AbortedList, AbortedRange, LsoView, Producer, Producers, RecordList, Source};
-use crate::query::{Key, Page, Params, Segments, listed};
+use crate::query::{Key, Page, Params, Segments, page_response};
 use crate::{App, Problem};
 
 const RECORDS_DEFAULT: usize = 50;
@@ -34,7 +34,7 @@ pub(crate) async fn lso(
     State(app): State<App>,
     Segments((topic, partition)): Segments<(String, i32)>,
     uri: Uri,
-) -> Answer<LsoView> {
+) -> ApiResult<LsoView> {
     Params::read(&uri, &[])?;
     explain(&app, topic, partition).await.map(Json)
 }
@@ -69,7 +69,7 @@ pub(crate) async fn producers(
     let wanted: Option<i64> = params.number("producer_id")?;
     let open = params.flag("open")?;
     let mut page = Page::new(params.page("id")?);
-    app.beside(move |app| {
+    app.run_blocking(move |app| {
         let view = app.txns.partition(&topic, partition, &mut |producers| {
             for (pid, entry) in producers.producers() {
                 let is_wanted = wanted.is_none_or(|wanted| wanted == pid.0);
@@ -91,7 +91,11 @@ pub(crate) async fn producers(
             producers: producers.collect(),
             next_page_token,
         };
-        Ok(listed(&uri, producers.next_page_token.as_ref(), &producers))
+        Ok(page_response(
+            &uri,
+            producers.next_page_token.as_ref(),
+            &producers,
+        ))
     })
     .await?
 }
@@ -124,7 +128,7 @@ pub(crate) async fn aborted(
     let from = params.number("from")?.unwrap_or(0);
     let to = params.number("to")?.unwrap_or(i64::MAX);
     let mut page = Page::new(params.page("offset")?);
-    app.beside(move |app| {
+    app.run_blocking(move |app| {
         let mut found = Vec::new();
         app.txns.partition(&topic, partition, &mut |producers| {
             let all = producers.all_aborted();
@@ -145,7 +149,7 @@ pub(crate) async fn aborted(
             aborted,
             next_page_token,
         };
-        Ok(listed(&uri, list.next_page_token.as_ref(), &list))
+        Ok(page_response(&uri, list.next_page_token.as_ref(), &list))
     })
     .await?
 }
@@ -178,7 +182,7 @@ pub(crate) async fn records(
     Segments((topic, partition)): Segments<(String, i32)>,
     hides: Option<Extension<HidesContents>>,
     uri: Uri,
-) -> Answer<RecordList> {
+) -> ApiResult<RecordList> {
     let params = Params::read(&uri, &["offset", "limit", "isolation"])?;
     let offset: i64 = params.number("offset")?.unwrap_or(0);
     let limit = params.number("limit")?.unwrap_or(RECORDS_DEFAULT);

@@ -4,12 +4,12 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
-use coordinator::service::cluster::Found;
+use coordinator::service::cluster::BrokerFile;
 use coordinator::volume::format::FencesFile;
 
-use super::Answer;
+use super::ApiResult;
 use crate::model::{FenceFile, Fences, IdBlock, MarkerEntry, MarkerQueue, ProducerIds, Source};
-use crate::query::{Key, Page, Params, listed};
+use crate::query::{Key, Page, Params, page_response};
 use crate::{App, Problem};
 
 /// List the markers and offset decisions that coordinators have queued for other brokers.
@@ -34,15 +34,15 @@ pub(crate) async fn marker_queue(State(app): State<App>, uri: Uri) -> Result<Res
     let wanted: Option<i32> = params.number("broker")?;
     let mut page = Page::new(params.page("entry")?);
     let (found, not_shown) = app.txns.marker_queue().await.map_err(Problem::later)?;
-    app.beside(move |app| {
+    app.run_blocking(move |app| {
         let source = Source::file(&*app.txns);
         let mut confirmed = 0;
         let found = found.into_iter();
         for entry in found.filter(|entry| wanted.is_none_or(|wanted| wanted == entry.to.0)) {
             confirmed += usize::from(entry.done.is_some());
             let (pid, epoch, done) = (entry.pid.0, entry.epoch.0, entry.done);
-            let place = format!("{pid:020} {epoch:06} {:021}", done.map_or(0, |seq| seq + 1));
-            page.offer(Key(entry.to.0.into(), place), || {
+            let sort_key = format!("{pid:020} {epoch:06} {:021}", done.map_or(0, |seq| seq + 1));
+            page.offer(Key(entry.to.0.into(), sort_key), || {
                 MarkerEntry::of(entry, source.as_of_ms)
             });
         }
@@ -56,7 +56,7 @@ pub(crate) async fn marker_queue(State(app): State<App>, uri: Uri) -> Result<Res
             entries,
             next_page_token,
         };
-        Ok(listed(&uri, queue.next_page_token.as_ref(), &queue))
+        Ok(page_response(&uri, queue.next_page_token.as_ref(), &queue))
     })
     .await?
 }
@@ -85,7 +85,7 @@ pub(crate) async fn fences(State(app): State<App>, uri: Uri) -> Result<Response,
     let producer: Option<i64> = params.number("producer_id")?;
     let mut page = Page::new(params.page("fence")?);
     let mut files = app.txns.fences().await.map_err(Problem::later)?;
-    app.beside(move |app| {
+    app.run_blocking(move |app| {
         files.retain(|file| wanted.is_none_or(|wanted| wanted == file.broker.0));
         for file in &files {
             let fences = file.content.iter().flat_map(|file| &file.fences);
@@ -95,7 +95,7 @@ pub(crate) async fn fences(State(app): State<App>, uri: Uri) -> Result<Response,
             }
         }
         let (shown, next_page_token) = page.take_keyed("fence");
-        let of = |file: &Found<FencesFile>| {
+        let of = |file: &BrokerFile<FencesFile>| {
             let broker = i64::from(file.broker.0);
             let shown = shown.iter().filter(|(key, _)| key.0 == broker);
             FenceFile::of(file, shown.map(|(_, pid)| *pid))
@@ -105,7 +105,11 @@ pub(crate) async fn fences(State(app): State<App>, uri: Uri) -> Result<Response,
             brokers: files.iter().map(of).collect(),
             next_page_token,
         };
-        Ok(listed(&uri, fences.next_page_token.as_ref(), &fences))
+        Ok(page_response(
+            &uri,
+            fences.next_page_token.as_ref(),
+            &fences,
+        ))
     })
     .await?
 }
@@ -120,7 +124,7 @@ pub(crate) async fn fences(State(app): State<App>, uri: Uri) -> Result<Response,
         (status = 503, body = Problem, content_type = "application/problem+json")
     )
 )]
-pub(crate) async fn producer_ids(State(app): State<App>, uri: Uri) -> Answer<ProducerIds> {
+pub(crate) async fn producer_ids(State(app): State<App>, uri: Uri) -> ApiResult<ProducerIds> {
     Params::read(&uri, &[])?;
     let files = app.txns.id_blocks().await.map_err(Problem::later)?;
     Ok(Json(ProducerIds {

@@ -6,9 +6,9 @@ use axum::http::Uri;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::Answer;
-use crate::audit::{Act, Effect};
-use crate::body::{Body, reason};
+use super::ApiResult;
+use crate::audit::{AuditedRequest, Effect};
+use crate::body::{Body, validate_reason};
 use crate::explain::explain;
 use crate::model::{Findings, HangingAbort};
 use crate::query::{Params, Segments};
@@ -33,7 +33,7 @@ const MIN_AGE_MS: i64 = 5_000;
         (status = 200, body = Findings)
     )
 )]
-pub(crate) async fn stuck(State(app): State<App>, uri: Uri) -> Answer<Findings> {
+pub(crate) async fn stuck(State(app): State<App>, uri: Uri) -> ApiResult<Findings> {
     let params = Params::read(
         &uri,
         &["min_age_ms", "transactional_id", "topic", "partition"],
@@ -61,7 +61,7 @@ pub(crate) async fn stuck(State(app): State<App>, uri: Uri) -> Answer<Findings> 
         (status = 200, body = Findings)
     )
 )]
-pub(crate) async fn hanging(State(app): State<App>, uri: Uri) -> Answer<Findings> {
+pub(crate) async fn hanging(State(app): State<App>, uri: Uri) -> ApiResult<Findings> {
     let age = Params::read(&uri, &["max_timeout_ms"])?.number("max_timeout_ms")?;
     let search = Search {
         min_age_ms: age.unwrap_or(0),
@@ -110,10 +110,10 @@ pub(crate) async fn abort(
     Segments((topic, partition, pid)): Segments<(String, i32, i64)>,
     uri: Uri,
     body: Body<HangingAbortRequest>,
-) -> Answer<HangingAbort> {
+) -> ApiResult<HangingAbort> {
     let dry_run = Params::read(&uri, &["dry_run"])?.flag("dry_run")?;
     let offset = body.content.start_offset;
-    let act = Act {
+    let request_audit = AuditedRequest {
         who: body.who,
         action: if dry_run {
             "abort-hanging-dry-run"
@@ -121,26 +121,32 @@ pub(crate) async fn abort(
             "abort-hanging"
         },
         target: Some(format!("{topic}-{partition} offset {offset}")),
-        reason: reason(body.content.reason)?,
-        ..Act::default()
+        reason: validate_reason(body.content.reason)?,
+        ..AuditedRequest::default()
     };
-    let within = app.clone();
+    let task_app = app.clone();
     let audited = async move {
-        let done = if dry_run || act.reason.is_some() {
-            abort_hanging(&within, (&topic, partition), (pid, offset), dry_run).await
+        let result = if dry_run || request_audit.reason.is_some() {
+            abort_hanging(&task_app, (&topic, partition), (pid, offset), dry_run).await
         } else {
             Err(Problem::invalid("reason", "is required for the audit log"))
         };
-        let (effect, status, outcome) = match &done {
+        let (effect, status, outcome) = match &result {
             Ok(done) => (Effect::Changed, 200, &*done.outcome),
             Err(why) if why.status() >= 500 => (Effect::Unknown, why.status(), why.detail()),
-            Err(why) => (Effect::Nothing, why.status(), why.detail()),
+            Err(why) => (Effect::Unchanged, why.status(), why.detail()),
         };
-        let effect = if dry_run { Effect::Nothing } else { effect };
-        (within.audit).note(within.txns.now_ms(), act, effect, status, outcome);
-        done
+        let effect = if dry_run { Effect::Unchanged } else { effect };
+        (task_app.audit).record(
+            task_app.txns.now_ms(),
+            request_audit,
+            effect,
+            status,
+            outcome,
+        );
+        result
     };
-    app.to_the_end(audited).await?.map(Json)
+    app.run_to_completion(audited).await?.map(Json)
 }
 
 /// The producer's state is read before the coordinators are asked, and the marker is written only

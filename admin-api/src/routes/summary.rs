@@ -8,9 +8,11 @@ use axum::extract::State;
 use axum::http::Uri;
 use coordinator::machine::txn::{TxnEntry, TxnState, is_overdue};
 
-use super::Answer;
+use super::ApiResult;
 use crate::App;
-use crate::model::{Outcomes, SlotGapView, Source, Summary, Transaction, is_active, shown_state};
+use crate::model::{
+    Outcomes, SlotGapView, Source, Summary, Transaction, is_active, reported_state,
+};
 use crate::peers::Query;
 use crate::query::Params;
 
@@ -19,7 +21,7 @@ const INTERVALS: i64 = 60;
 
 /// One pass over the transactional ids of this broker.
 #[derive(Default)]
-pub(crate) struct Census {
+pub(crate) struct TxnStats {
     counts: [usize; TxnState::ALL.len()],
     overdue: usize,
     pub(crate) oldest: Option<(Arc<str>, TxnEntry)>,
@@ -30,18 +32,18 @@ pub(crate) struct Census {
     pub(crate) gaps: Vec<SlotGapView>,
 }
 
-impl Census {
-    pub(crate) fn take(app: &App) -> Self {
-        let (mut census, now_ms) = (Self::default(), app.txns.now_ms());
+impl TxnStats {
+    pub(crate) fn collect(app: &App) -> Self {
+        let (mut stats, now_ms) = (Self::default(), app.txns.now_ms());
         let gaps = app
             .txns
-            .visit(&mut |id, entry| census.add(id, entry, now_ms));
-        census.gaps = gaps.into_iter().map(Into::into).collect();
-        census
+            .visit(&mut |id, entry| stats.add(id, entry, now_ms));
+        stats.gaps = gaps.into_iter().map(Into::into).collect();
+        stats
     }
 
     fn add(&mut self, id: &Arc<str>, entry: &TxnEntry, now_ms: i64) {
-        let (state, changed) = (shown_state(entry), entry.last_update_ms);
+        let (state, changed) = (reported_state(entry), entry.last_update_ms);
         for (count, other) in self.counts.iter_mut().zip(TxnState::ALL) {
             *count += usize::from(other == state);
         }
@@ -55,7 +57,7 @@ impl Census {
         if state.prepared().is_some() {
             self.prepared_since_ms = Some(changed.min(self.prepared_since_ms.unwrap_or(changed)));
         }
-        for broker in entry.owed.iter().flat_map(|owed| owed.entries.keys()) {
+        for broker in entry.owed.iter().flat_map(|pending| pending.entries.keys()) {
             let (count, since) = self.queued.entry(broker.0).or_insert((0, changed));
             (*count, *since) = (*count + 1, changed.min(*since));
         }
@@ -70,8 +72,8 @@ impl Census {
 }
 
 /// This broker's part, with intervals up to the one that contains `now_ms`.
-pub(crate) fn own(app: &App, now_ms: i64) -> Summary {
-    let (census, source) = (Census::take(app), Source::owner(&*app.txns));
+pub(crate) fn local(app: &App, now_ms: i64) -> Summary {
+    let (stats, source) = (TxnStats::collect(app), Source::owner(&*app.txns));
     let first = now_ms / INTERVAL_MS - INTERVALS + 1;
     let outcomes = (first..first + INTERVALS).map(|interval| Outcomes {
         at_ms: interval * INTERVAL_MS,
@@ -86,18 +88,18 @@ pub(crate) fn own(app: &App, now_ms: i64) -> Summary {
             interval.aborts += aborts;
         }
     }
-    let oldest = census.oldest.as_ref();
+    let oldest = stats.oldest.as_ref();
     Summary {
-        total: census.counts.iter().sum(),
-        by_state: census
+        total: stats.counts.iter().sum(),
+        by_state: stats
             .by_state()
             .map(|(state, n)| (state.to_owned(), n))
             .collect(),
-        overdue: census.overdue,
+        overdue: stats.overdue,
         oldest: oldest.map(|(id, entry)| Transaction::of(&*app.txns, &source, id, entry)),
         interval_ms: INTERVAL_MS,
         outcomes,
-        missing_slots: census.gaps,
+        missing_slots: stats.gaps,
         source,
     }
 }
@@ -111,11 +113,11 @@ pub(crate) fn own(app: &App, now_ms: i64) -> Summary {
         (status = 200, body = Summary)
     )
 )]
-pub(crate) async fn summary(State(app): State<App>, uri: Uri) -> Answer<Summary> {
+pub(crate) async fn summary(State(app): State<App>, uri: Uri) -> ApiResult<Summary> {
     Params::read(&uri, &[])?;
     let now_ms = app.txns.now_ms();
-    let others = app.ask_others::<Summary>(Query::Summary(now_ms));
-    let (all, (parts, _)) = tokio::join!(app.beside(move |app| own(app, now_ms)), others);
+    let others = app.query_peers::<Summary>(Query::Summary(now_ms));
+    let (all, (parts, _)) = tokio::join!(app.run_blocking(move |app| local(app, now_ms)), others);
     let mut all = all?;
     for part in parts {
         all.total += part.total;
@@ -123,9 +125,9 @@ pub(crate) async fn summary(State(app): State<App>, uri: Uri) -> Answer<Summary>
         for (state, count) in part.by_state {
             *all.by_state.entry(state).or_default() += count;
         }
-        for (sum, theirs) in all.outcomes.iter_mut().zip(part.outcomes) {
-            sum.commits += theirs.commits;
-            sum.aborts += theirs.aborts;
+        for (sum, remote) in all.outcomes.iter_mut().zip(part.outcomes) {
+            sum.commits += remote.commits;
+            sum.aborts += remote.aborts;
         }
         let both = all.oldest.into_iter().chain(part.oldest);
         all.oldest = both.min_by_key(|it| it.start_ms);

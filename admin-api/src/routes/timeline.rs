@@ -4,11 +4,11 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
-use coordinator::machine::txn::{Trace, TxnEntry, TxnState, shown};
+use coordinator::machine::txn::{Trace, TxnEntry, TxnState, view_of};
 use coordinator::volume::format::HistoryLine;
 use serde::{Deserialize, Serialize};
 
-use super::Answer;
+use super::ApiResult;
 use super::detail::find;
 use crate::model::{HistoryEntry, Lane, Source, Timeline, is_active};
 use crate::peers::Query;
@@ -20,14 +20,14 @@ const LANES_MAX: usize = 100;
 
 /// The lanes of a transaction whose times are wanted.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Wanted {
+pub(crate) struct TraceQuery {
     lanes: Vec<Lane>,
     pid: i64,
     txn_seq: u64,
     is_active: bool,
 }
 
-impl Wanted {
+impl TraceQuery {
     /// What this broker remembers of each lane.
     pub(crate) fn traces(&self, app: &App) -> Vec<Option<Trace>> {
         let (data, pid, seq, is_active) = (app.txns.data(), self.pid, self.txn_seq, self.is_active);
@@ -69,27 +69,32 @@ fn outline(
     let began = last(|it| it.to == TxnState::Ongoing);
     let decided = last(|it| it.to.prepared().is_some());
     let completed = last(|it| it.from.prepared().is_some() && it.to.completed().is_some());
-    let now = entry.map(shown);
-    let (pid, (lanes, lane_count)) = match (decided.or(completed), &now) {
+    let current = entry.map(view_of);
+    let (pid, (lanes, lane_count)) = match (decided.or(completed), &current) {
         (Some(line), _) => {
             let topics = line.partitions.iter();
             let all = topics.flat_map(|it| it.partitions.iter().map(|n| (&*it.topic, *n)));
             (line.pid, lanes(all, line.groups.iter().map(String::as_str)))
         }
-        (None, Some(now)) => {
-            let topics = now.partitions.iter();
+        (None, Some(current)) => {
+            let topics = current.partitions.iter();
             let all = topics.flat_map(|(topic, all)| all.iter().map(move |n| (&**topic, *n)));
-            (now.pid.0, lanes(all, now.groups.iter().map(|it| &**it)))
+            (
+                current.pid.0,
+                lanes(all, current.groups.iter().map(|it| &**it)),
+            )
         }
         (None, None) => return None,
     };
-    let state = now.as_ref().map(|now| now.state);
+    let state = current.as_ref().map(|current| current.state);
     let mut states = decided
         .or(completed)
         .map(|it| it.to)
         .into_iter()
         .chain(state);
-    let start_ms = began.map(|it| it.ts).or(now.and_then(|now| now.start_ms));
+    let start_ms = began
+        .map(|it| it.ts)
+        .or(current.and_then(|current| current.start_ms));
     let timeline = Timeline {
         source,
         txn_seq,
@@ -125,14 +130,14 @@ pub(crate) async fn timeline(
     State(app): State<App>,
     Segments(id): Segments<String>,
     uri: Uri,
-) -> Answer<Timeline> {
-    let wanted: Option<u64> = Params::read(&uri, &["txn_seq"])?.number("txn_seq")?;
+) -> ApiResult<Timeline> {
+    let requested_seq: Option<u64> = Params::read(&uri, &["txn_seq"])?.number("txn_seq")?;
     let entry = find(&app, &id)?;
-    let txn_seq = wanted.unwrap_or(entry.txn_seq);
+    let txn_seq = requested_seq.unwrap_or(entry.txn_seq);
     let history = app.txns.history(&id).await.map_err(Problem::later)?;
     // An id that expired and came back counts its transactions from the start again.
-    let life = history.lines.rsplit(|line| line.cause == "expired").next();
-    let lines = life
+    let since_expiry = history.lines.rsplit(|line| line.cause == "expired").next();
+    let lines = since_expiry
         .into_iter()
         .flatten()
         .filter(|it| it.txn_seq == txn_seq);
@@ -143,17 +148,17 @@ pub(crate) async fn timeline(
             "the history of {id:?} has no transaction {txn_seq}"
         ))
     })?;
-    let wanted = Wanted {
+    let query = TraceQuery {
         lanes: timeline.lanes.clone(),
         pid,
         txn_seq,
         is_active: timeline.active,
     };
-    let own = wanted.traces(&app);
+    let local = query.traces(&app);
     let (parts, _) = app
-        .ask_others::<Vec<Option<Trace>>>(Query::Traces(wanted))
+        .query_peers::<Vec<Option<Trace>>>(Query::Traces(query))
         .await;
-    for traces in parts.into_iter().chain([own]) {
+    for traces in parts.into_iter().chain([local]) {
         for (lane, trace) in timeline.lanes.iter_mut().zip(traces) {
             if let Some((ms, offset)) = trace.and_then(|it| it.first) {
                 (lane.first_write_ms, lane.first_offset) = (Some(ms), offset);

@@ -4,13 +4,13 @@ use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
 
-use crate::data::Ends;
+use crate::data::TopicOffsets;
 use crate::model::{LedPartition, Source, Topic, TopicDetail, TopicList, TopicSummary};
-use crate::query::{Key, Page, Params, Segments, listed};
+use crate::query::{Key, Page, Params, Segments, page_response};
 use crate::{App, Problem};
 
-fn summary(topic: Topic, ends: &Ends) -> TopicSummary {
-    let led = ends.0.get(&topic.name).map_or(&[][..], Vec::as_slice);
+fn summary(topic: Topic, offsets: &TopicOffsets) -> TopicSummary {
+    let led = offsets.0.get(&topic.name).map_or(&[][..], Vec::as_slice);
     let sum = |of: fn(&LedPartition) -> i64| led.iter().map(of).sum();
     let available = i32::try_from(led.len()).unwrap_or(i32::MAX);
     TopicSummary {
@@ -48,16 +48,16 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, P
         }
         (page.matched, page.take("name"))
     };
-    let (matched, (names, next_page_token)) = app.beside(select).await?;
-    let ends = Ends::of(&app, names.iter().cloned().collect()).await?;
+    let (matched, (names, next_page_token)) = app.run_blocking(select).await?;
+    let offsets = TopicOffsets::fetch(&app, names.iter().cloned().collect()).await?;
     let topics = names.iter().filter_map(|it| app.txns.data().topic(it).ok());
     let list = TopicList {
         source: Source::owner(&*app.txns),
         matched,
-        topics: topics.map(|topic| summary(topic, &ends)).collect(),
+        topics: topics.map(|topic| summary(topic, &offsets)).collect(),
         next_page_token,
     };
-    Ok(listed(&uri, list.next_page_token.as_ref(), &list))
+    Ok(page_response(&uri, list.next_page_token.as_ref(), &list))
 }
 
 /// Get a topic with its configs and the offsets of its partitions.
@@ -84,16 +84,20 @@ pub(crate) async fn one(
     let params = Params::read(&uri, &["page_size", "page_token"])?;
     let mut page = Page::new(params.page("partition")?);
     let topic = app.txns.data().topic(&name)?;
-    let ends = Ends::of(&app, [name].into()).await?;
-    for led in ends.0.values().flatten() {
+    let offsets = TopicOffsets::fetch(&app, [name].into()).await?;
+    for led in offsets.0.values().flatten() {
         page.offer(Key(led.partition.into(), String::new()), || led.clone());
     }
     let (partitions, next_page_token) = page.take("partition");
     let detail = TopicDetail {
         source: Source::owner(&*app.txns),
-        summary: summary(topic, &ends),
+        summary: summary(topic, &offsets),
         partitions,
         next_page_token,
     };
-    Ok(listed(&uri, detail.next_page_token.as_ref(), &detail))
+    Ok(page_response(
+        &uri,
+        detail.next_page_token.as_ref(),
+        &detail,
+    ))
 }

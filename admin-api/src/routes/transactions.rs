@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
-use coordinator::machine::txn::{TxnEntry, TxnState, shown};
+use coordinator::machine::txn::{TxnEntry, TxnState, view_of};
 use coordinator::volume::format::HistoryLine;
 
 use super::detail::find;
 use crate::model::{
-    History, HistoryEntry, SlotGapView, Source, Transaction, TransactionList, is_active, once,
-    shown_state,
+    History, HistoryEntry, SlotGapView, Source, Transaction, TransactionList, dedup_transitions,
+    is_active, reported_state,
 };
 use crate::peers::Query;
-use crate::query::{Key, Page, PageAsk, Params, Segments, listed};
+use crate::query::{Key, Page, PageParams, Params, Segments, page_response};
 use crate::views::{IdPattern, TxnViews};
 use crate::{App, Problem};
 
@@ -91,7 +91,7 @@ pub(super) struct Filter {
     min_age_ms: Option<i64>,
     overdue: bool,
     order: Order,
-    page: PageAsk,
+    page: PageParams,
 }
 
 impl Filter {
@@ -137,21 +137,21 @@ impl Filter {
         })
     }
 
-    fn lets_id(&self, id: &str, state: TxnState, pid: i64) -> bool {
+    fn matches_id(&self, id: &str, state: TxnState, pid: i64) -> bool {
         (self.states.is_empty() || self.states.contains(&state))
             && (self.producers.is_empty() || self.producers.contains(&pid))
             && self.id.as_ref().is_none_or(|wanted| wanted == id)
-            && self.pattern.as_ref().is_none_or(|is_like| is_like(id))
+            && self.pattern.as_ref().is_none_or(|is_match| is_match(id))
             && self.prefix.as_ref().is_none_or(|it| id.starts_with(it))
             && self.contains.as_ref().is_none_or(|it| id.contains(it))
     }
 
-    pub(super) fn lets_transition(&self, line: &HistoryLine) -> bool {
+    pub(super) fn matches_transition(&self, line: &HistoryLine) -> bool {
         let topic_has = |topic: &String| {
             let numbers = line.partitions.iter().find(|it| it.topic == *topic);
             numbers.is_some_and(|it| self.partition.is_none_or(|n| it.partitions.contains(&n)))
         };
-        self.lets_id(&line.transactional_id, line.to, line.pid)
+        self.matches_id(&line.transactional_id, line.to, line.pid)
             && self.topic.as_ref().is_none_or(topic_has)
             && self
                 .group
@@ -159,9 +159,9 @@ impl Filter {
                 .is_none_or(|it| line.groups.contains(it))
     }
 
-    fn lets(&self, id: &str, entry: &TxnEntry, now_ms: i64) -> bool {
-        let is_owed = entry.is_gated().then(|| shown(entry));
-        let (pid, partitions, groups) = match &is_owed {
+    fn matches(&self, id: &str, entry: &TxnEntry, now_ms: i64) -> bool {
+        let pending = entry.is_gated().then(|| view_of(entry));
+        let (pid, partitions, groups) = match &pending {
             Some(shown) => (shown.pid, &shown.partitions, &shown.groups),
             None => (entry.pid, &entry.partitions, &entry.groups),
         };
@@ -171,18 +171,18 @@ impl Filter {
             numbers.is_some_and(|has| number.is_none_or(|number| has.contains(&number)))
         };
         // An id that never began passes, as with Kafka's duration filter.
-        let old = |min: i64| {
+        let is_old_enough = |min: i64| {
             entry
                 .start_ms
                 .is_none_or(|at| now_ms.saturating_sub(at) > min)
         };
-        self.lets_id(id, shown_state(entry), pid.0)
+        self.matches_id(id, reported_state(entry), pid.0)
             && self.topic.as_ref().is_none_or(topic_has)
             && self
                 .group
                 .as_ref()
                 .is_none_or(|group| groups.contains(group.as_str()))
-            && self.min_age_ms.is_none_or(old)
+            && self.min_age_ms.is_none_or(is_old_enough)
             && (!self.overdue || coordinator::machine::txn::is_overdue(entry, now_ms))
     }
 }
@@ -191,12 +191,12 @@ impl Filter {
 fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
     let source = Source::owner(views);
     let (broker, now_ms) = (source.broker, source.as_of_ms);
-    let here = filter.coordinator.is_none_or(|wanted| wanted == broker);
+    let is_local = filter.coordinator.is_none_or(|wanted| wanted == broker);
     let mut page = Page::new(filter.page.clone());
     let mut by_state = BTreeMap::new();
     let gaps = views.visit(&mut |id, entry| {
-        if here && filter.lets(id, entry, now_ms) {
-            let state = shown_state(entry);
+        if is_local && filter.matches(id, entry, now_ms) {
+            let state = reported_state(entry);
             *by_state.entry(state.name()).or_default() += 1;
             let active_since = entry.start_ms.filter(|_| is_active(state));
             let rank = filter.order.rank(active_since, entry.last_update_ms);
@@ -221,8 +221,8 @@ fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
 }
 
 /// This broker's part of the list.
-pub(crate) async fn own(app: &App, uri: Uri) -> Result<TransactionList, Problem> {
-    app.beside(move |app| {
+pub(crate) async fn local(app: &App, uri: Uri) -> Result<TransactionList, Problem> {
+    app.run_blocking(move |app| {
         Ok(select(
             &*app.txns,
             &Filter::read(&uri, &FILTERS, &*app.txns)?,
@@ -233,9 +233,9 @@ pub(crate) async fn own(app: &App, uri: Uri) -> Result<TransactionList, Problem>
 
 /// The list of the whole cluster.
 async fn merged(app: &App, uri: &Uri) -> Result<TransactionList, Problem> {
-    let mut list = own(app, uri.clone()).await?;
+    let mut list = local(app, uri.clone()).await?;
     let (parts, _) = app
-        .ask_others::<TransactionList>(Query::Transactions(uri.to_string()))
+        .query_peers::<TransactionList>(Query::Transactions(uri.to_string()))
         .await;
     let params = Params::read(uri, &FILTERS)?;
     let order = Order::read(&params)?;
@@ -293,7 +293,7 @@ async fn merged(app: &App, uri: &Uri) -> Result<TransactionList, Problem> {
 )]
 pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
     let list = merged(&app, &uri).await?;
-    Ok(listed(&uri, list.next_page_token.as_ref(), &list))
+    Ok(page_response(&uri, list.next_page_token.as_ref(), &list))
 }
 
 /// Get the state transitions of a transactional id, even if the id has expired.
@@ -330,7 +330,7 @@ pub(crate) async fn history(
     }
     let before = params.after("history")?;
     let mut read = app.txns.history(&id).await.map_err(Problem::later)?;
-    once(&mut read.lines);
+    dedup_transitions(&mut read.lines);
     if read.lines.is_empty() {
         // Without history, respond with 404 unless the ID exists.
         find(&app, &id)?;
@@ -339,20 +339,20 @@ pub(crate) async fn history(
     let lines = &read.lines;
     let lines = lines.get(..end.unwrap_or(lines.len())).unwrap_or(lines);
     let mut begin = lines.len().saturating_sub(limit);
-    let since_is = |line: &HistoryLine| line.ts >= since;
+    let is_recent = |line: &HistoryLine| line.ts >= since;
     begin += lines
         .iter()
         .skip(begin)
-        .take_while(|line| !since_is(line))
+        .take_while(|line| !is_recent(line))
         .count();
     let transitions = (begin..).zip(lines.iter().skip(begin));
-    let transitions = transitions.filter(|(_, line)| since_is(line));
+    let transitions = transitions.filter(|(_, line)| is_recent(line));
     let transitions = transitions
         .map(|(index, line)| {
             HistoryEntry::of(line, index.checked_sub(1).and_then(|i| lines.get(i)))
         })
         .collect();
-    let truncated = lines.iter().take(begin).any(since_is);
+    let truncated = lines.iter().take(begin).any(is_recent);
     let token = i64::try_from(begin).unwrap_or(i64::MAX);
     let history = History {
         source: Source::file(&*app.txns),
@@ -363,5 +363,9 @@ pub(crate) async fn history(
         unreadable: read.unreadable,
         lost: read.lost,
     };
-    Ok(listed(&uri, history.next_page_token.as_ref(), &history))
+    Ok(page_response(
+        &uri,
+        history.next_page_token.as_ref(),
+        &history,
+    ))
 }

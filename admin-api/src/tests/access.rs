@@ -4,13 +4,13 @@ use axum::body::Body;
 use axum::http::Request;
 use serde_json::json;
 
-use super::double::{Double, Held, Site, parts};
+use super::fake_broker::{FakeBroker, Pause, TestClient, parts};
 use crate::*;
 
 const TOKEN: &str = "0123456789abcdef-secret";
 
-fn with_token() -> Site {
-    Site::of(Parts {
+fn with_token() -> TestClient {
+    TestClient::of(Parts {
         token: Some(Token::new(&format!(" {TOKEN}\n")).unwrap()),
         ..parts(Arc::new(Ready))
     })
@@ -32,18 +32,18 @@ impl Views for Ready {
     }
 }
 
-async fn ask(site: &Site, path: &str, name: &str, value: &str) -> u16 {
+async fn status_with_header(client: &TestClient, path: &str, name: &str, value: &str) -> u16 {
     let request = Request::get(path).header(name, value);
-    let answer = site.send(request.body(Body::empty()).unwrap()).await;
-    if answer.status >= 400 {
-        answer.json();
+    let response = client.send(request.body(Body::empty()).unwrap()).await;
+    if response.status >= 400 {
+        response.json();
     }
-    answer.status
+    response.status
 }
 
 #[tokio::test]
-async fn with_a_token_everything_but_health_needs_it() {
-    let site = with_token();
+async fn token_is_required_except_for_probes() {
+    let client = with_token();
     for path in [
         "/",
         "/api/v1/transactions",
@@ -51,10 +51,10 @@ async fn with_a_token_everything_but_health_needs_it() {
         "/openapi.json",
         "/nothing",
     ] {
-        let answer = site.get(path).await;
-        assert_eq!(answer.status, 401, "{path}");
-        assert_eq!(answer.headers["www-authenticate"], "Bearer");
-        answer.json();
+        let response = client.get(path).await;
+        assert_eq!(response.status, 401, "{path}");
+        assert_eq!(response.headers["www-authenticate"], "Bearer");
+        response.json();
         for wrong in [
             "Bearer",
             "Bearer ",
@@ -65,7 +65,7 @@ async fn with_a_token_everything_but_health_needs_it() {
             TOKEN,
         ] {
             assert_eq!(
-                ask(&site, path, "authorization", wrong).await,
+                status_with_header(&client, path, "authorization", wrong).await,
                 401,
                 "{wrong}"
             );
@@ -74,13 +74,13 @@ async fn with_a_token_everything_but_health_needs_it() {
     let right = format!("bearer {TOKEN}");
     for path in ["/", "/api/v1/transactions", "/metrics", "/openapi.json"] {
         assert_eq!(
-            ask(&site, path, "authorization", &right).await,
+            status_with_header(&client, path, "authorization", &right).await,
             200,
             "{path}"
         );
     }
-    assert_eq!(site.get("/livez").await.status, 200);
-    assert_eq!(site.get("/readyz").await.status, 200);
+    assert_eq!(client.get("/livez").await.status, 200);
+    assert_eq!(client.get("/readyz").await.status, 200);
     // Debug output must not reveal the token.
     let shown = format!("{:?}", Token::new(TOKEN).unwrap());
     assert!(!shown.contains("secret"));
@@ -90,8 +90,8 @@ async fn with_a_token_everything_but_health_needs_it() {
 }
 
 #[tokio::test]
-async fn without_one_only_loopback_may_be_named() {
-    let site = Site::new(Double::new());
+async fn host_must_be_loopback_without_a_token() {
+    let client = TestClient::new(FakeBroker::new());
     let path = "/api/v1/transactions";
     for host in [
         "127.0.0.1:9644",
@@ -100,7 +100,11 @@ async fn without_one_only_loopback_may_be_named() {
         "[::1]:9644",
         "127.9.9.9",
     ] {
-        assert_eq!(ask(&site, path, "host", host).await, 200, "{host}");
+        assert_eq!(
+            status_with_header(&client, path, "host", host).await,
+            200,
+            "{host}"
+        );
     }
     for host in [
         "example.org",
@@ -110,17 +114,25 @@ async fn without_one_only_loopback_may_be_named() {
         "x@localhost:x",
     ] {
         for data in [path, "/", "/metrics", "/openapi.json"] {
-            assert_eq!(ask(&site, data, "host", host).await, 403, "{host}");
+            assert_eq!(
+                status_with_header(&client, data, "host", host).await,
+                403,
+                "{host}"
+            );
         }
         for probe in ["/livez", "/readyz", "/readyz?verbose"] {
-            assert_eq!(ask(&site, probe, "host", host).await, 200, "{host}");
+            assert_eq!(
+                status_with_header(&client, probe, "host", host).await,
+                200,
+                "{host}"
+            );
         }
     }
 }
 
-struct Unwell;
+struct Unhealthy;
 
-impl Views for Unwell {
+impl Views for Unhealthy {
     fn live(&self) -> Result<(), String> {
         Ok(())
     }
@@ -139,15 +151,15 @@ impl Views for Unwell {
 }
 
 #[tokio::test]
-async fn probes_tell_everybody_whether_and_only_some_why() {
-    let ask = async |token: Option<&str>, path: &str, name: &str, value: &str| {
-        let site = Site::of(Parts {
+async fn probes_show_reasons_only_to_authorized_callers() {
+    let get = async |token: Option<&str>, path: &str, name: &str, value: &str| {
+        let client = TestClient::of(Parts {
             token: token.map(|token| Token::new(token).unwrap()),
-            ..parts(Arc::new(Unwell))
+            ..parts(Arc::new(Unhealthy))
         });
         let request = Request::get(path).header(name, value);
-        let answer = site.send(request.body(Body::empty()).unwrap()).await;
-        (answer.status, answer.text)
+        let response = client.send(request.body(Body::empty()).unwrap()).await;
+        (response.status, response.text)
     };
     let bearer = format!("Bearer {TOKEN}");
     for (path, status) in [
@@ -155,18 +167,18 @@ async fn probes_tell_everybody_whether_and_only_some_why() {
         ("/readyz?verbose", 503),
         ("/readyz?exclude=shards", 200),
     ] {
-        for (token, name, value, told) in [
+        for (token, name, value, shows_reason) in [
             (None, "host", "localhost:9644", true),
             (None, "host", "evil.example", false),
             (Some(TOKEN), "authorization", &*bearer, true),
             (Some(TOKEN), "authorization", "Bearer x", false),
             (Some(TOKEN), "host", "localhost", false),
         ] {
-            let (is, text) = ask(token, path, name, value).await;
-            assert_eq!(is, status, "{path} {name}: {value}: {text}");
+            let (actual, text) = get(token, path, name, value).await;
+            assert_eq!(actual, status, "{path} {name}: {value}: {text}");
             assert_eq!(
                 text.contains("secret-topic"),
-                told,
+                shows_reason,
                 "{path} {value}: {text}"
             );
             let names = text.contains(if status == 503 { "shards" } else { "files" });
@@ -177,69 +189,69 @@ async fn probes_tell_everybody_whether_and_only_some_why() {
 
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "callers")]
-async fn so_many_requests_are_answered_at_a_time_and_probes_besides() {
-    let held = Arc::new(Held::default());
-    let site = Site::new(Double {
-        held: Some(Arc::clone(&held)),
-        ..Double::new()
+async fn concurrency_limit_rejects_requests_but_not_probes() {
+    let pause = Arc::new(Pause::default());
+    let client = TestClient::new(FakeBroker {
+        pause: Some(Arc::clone(&pause)),
+        ..FakeBroker::new()
     });
     let callers: Vec<_> = (0..32)
         .map(|_| {
-            let site = site.clone();
-            tokio::spawn(async move { site.post("/api/v1/reaper/run", "").await.status })
+            let client = client.clone();
+            tokio::spawn(async move { client.post("/api/v1/reaper/run", "").await.status })
         })
         .collect();
-    let mut answer = site.get("/api/v1/audit").await;
+    let mut response = client.get("/api/v1/audit").await;
     let mut pace = tokio::time::interval(std::time::Duration::from_millis(5));
     for _ in 0..12_000 {
-        if answer.status != 200 {
+        if response.status != 200 {
             break;
         }
         pace.tick().await;
-        answer = site.get("/api/v1/audit").await;
+        response = client.get("/api/v1/audit").await;
     }
-    assert_eq!(answer.json()["status"], 503);
-    assert_eq!(answer.headers["retry-after"], "1");
-    assert_eq!(site.get("/livez").await.status, 200);
+    assert_eq!(response.json()["status"], 503);
+    assert_eq!(response.headers["retry-after"], "1");
+    assert_eq!(client.get("/livez").await.status, 200);
     for caller in callers {
         while !caller.is_finished() {
             // Some requests may not be waiting yet, so notify repeatedly.
-            held.go_on.notify_waiters();
+            pause.resume.notify_waiters();
             tokio::task::yield_now().await;
         }
         assert_eq!(caller.await.unwrap(), 200);
     }
-    assert_eq!(site.get("/api/v1/audit").await.status, 200);
+    assert_eq!(client.get("/api/v1/audit").await.status, 200);
 }
 
 #[tokio::test]
-async fn a_body_must_say_that_it_is_json() {
-    let site = Site::new(Double::new());
+async fn post_requires_json_content_type() {
+    let client = TestClient::new(FakeBroker::new());
     for kind in ["text/plain", "application/x-www-form-urlencoded", ""] {
         let request = Request::post("/api/v1/reaper/run").header("content-type", kind);
-        let answer = site.send(request.body(Body::from("{}")).unwrap()).await;
-        assert_eq!(answer.json()["status"], 415, "{kind}");
+        let response = client.send(request.body(Body::from("{}")).unwrap()).await;
+        assert_eq!(response.json()["status"], 415, "{kind}");
     }
 }
 
 #[tokio::test]
-async fn a_request_that_takes_too_long_is_answered() {
-    let site = Site::new(Double {
-        stuck: true,
-        ..Double::new()
+async fn slow_request_times_out_with_503() {
+    let client = TestClient::new(FakeBroker {
+        skips_all_sleeps: true,
+        ..FakeBroker::new()
     });
     // A response that is ready immediately wins over the timeout; an endless body does not.
-    assert_eq!(site.get("/api/v1/audit").await.status, 200);
-    let body = Body::from_stream(Never);
+    assert_eq!(client.get("/api/v1/audit").await.status, 200);
+    let body = Body::from_stream(EndlessBody);
     let request = Request::post("/api/v1/reaper/run").header("content-type", "application/json");
-    let answer = site.send(request.body(body).unwrap()).await;
-    assert_eq!(answer.json()["status"], 503);
+    let response = client.send(request.body(body).unwrap()).await;
+    assert_eq!(response.json()["status"], 503);
 }
 
 /// A body that never ends.
-struct Never;
+struct EndlessBody;
 
-impl futures_util::Stream for Never {
+impl futures_util::Stream for EndlessBody {
     type Item = io::Result<Vec<u8>>;
 
     fn poll_next(
@@ -251,19 +263,19 @@ impl futures_util::Stream for Never {
 }
 
 #[tokio::test]
-async fn faults_are_not_there_unless_they_are_enabled() {
-    let site = Site::of(parts(Arc::new(Ready)));
-    assert_eq!(site.get("/api/v1/faults").await.json()["status"], 404);
-    let added = site
+async fn fault_routes_return_404_unless_enabled() {
+    let client = TestClient::of(parts(Arc::new(Ready)));
+    assert_eq!(client.get("/api/v1/faults").await.json()["status"], 404);
+    let added = client
         .post("/api/v1/faults", r#"{"kind":"hold-markers"}"#)
         .await;
     assert_eq!(added.json()["status"], 404);
 }
 
 #[tokio::test]
-async fn the_document_has_every_route_that_is_served() {
-    let site = Site::new(Double::new());
-    let document = site.get("/openapi.json").await.json();
+async fn every_documented_route_is_served() {
+    let client = TestClient::new(FakeBroker::new());
+    let document = client.get("/openapi.json").await.json();
     assert_eq!(document["info"]["title"], json!("Fencepost"));
     let paths = document["paths"].as_object().unwrap();
     assert!(paths.len() > 12);
@@ -278,17 +290,17 @@ async fn the_document_has_every_route_that_is_served() {
             let request = Request::builder()
                 .method(&*method.to_uppercase())
                 .uri(&path);
-            let answer = site.send(request.body(Body::empty()).unwrap()).await;
-            assert!(answer.status != 405, "{method} {path}");
-            let unserved = answer.text.contains("unknown path");
+            let response = client.send(request.body(Body::empty()).unwrap()).await;
+            assert!(response.status != 405, "{method} {path}");
+            let unserved = response.text.contains("unknown path");
             assert!(!unserved, "{method} {path}");
         }
     }
 }
 
-struct Waits;
+struct Starting;
 
-impl Views for Waits {
+impl Views for Starting {
     fn live(&self) -> Result<(), String> {
         Ok(())
     }
@@ -306,22 +318,26 @@ impl Views for Waits {
 }
 
 #[tokio::test]
-async fn a_broker_that_is_not_there_yet_says_why_to_who_may_ask() {
+async fn starting_broker_shows_reasons_only_to_authorized_callers() {
     let token = || Some(Token::new(TOKEN).unwrap());
     let bearer = format!("Bearer {TOKEN}");
-    for (token, name, value, told) in [
+    for (token, name, value, shows_reason) in [
         (None, "host", "localhost:1", true),
         (None, "host", "elsewhere.example", false),
         (token(), "authorization", bearer.as_str(), true),
         (token(), "host", "localhost:1", false),
     ] {
-        let site = Site::routed(router_starting(Arc::new(Waits), token));
+        let client = TestClient::from_router(router_starting(Arc::new(Starting), token));
         for (path, status) in [("/livez", 200), ("/readyz", 503), ("/metrics", 503)] {
             let request = Request::get(path).header(name, value);
-            let answer = site.send(request.body(Body::empty()).unwrap()).await;
-            assert_eq!(answer.status, status, "{path} {name}");
-            let tells = answer.text.contains("/secret");
-            assert_eq!(tells, told && path == "/readyz", "{path} {name}");
+            let response = client.send(request.body(Body::empty()).unwrap()).await;
+            assert_eq!(response.status, status, "{path} {name}");
+            let has_reason = response.text.contains("/secret");
+            assert_eq!(
+                has_reason,
+                shows_reason && path == "/readyz",
+                "{path} {name}"
+            );
         }
     }
 }

@@ -5,19 +5,22 @@ use axum::http::Request;
 use coordinator::machine::txn::TxnError;
 use serde_json::{Value, json};
 
-use super::double::{Double, HOSTILE, Held, Site, pid};
+use super::fake_broker::{FakeBroker, HOSTILE, Pause, TestClient, pid};
 use super::reading::path_of;
 
-async fn audit(site: &Site) -> Vec<Value> {
-    let audit = site.get("/api/v1/audit").await.json();
+async fn audit(client: &TestClient) -> Vec<Value> {
+    let audit = client.get("/api/v1/audit").await.json();
     audit["entries"].as_array().unwrap().clone()
 }
 
 #[tokio::test]
-async fn an_abort_is_planned_then_done_and_audited() {
-    let site = Site::new(Double::new());
+async fn dry_run_and_abort_are_audited() {
+    let client = TestClient::new(FakeBroker::new());
     let path = "/api/v1/transactions/open/abort";
-    let dry = site.post(&format!("{path}?dry_run=true"), "").await.json();
+    let dry = client
+        .post(&format!("{path}?dry_run=true"), "")
+        .await
+        .json();
     assert_eq!(
         (&dry["outcome"], &dry["dryRun"]),
         (&json!("would-abort"), &json!(true))
@@ -29,16 +32,16 @@ async fn an_abort_is_planned_then_done_and_audited() {
                 "holdsLastStableOffset": true}])
     );
     assert_eq!(plan["fencedProducerId"], pid(1));
-    let still = site.get("/api/v1/transactions/open").await.json();
+    let still = client.get("/api/v1/transactions/open").await.json();
     assert_eq!(still["state"], "Ongoing");
-    let done = site.post(path, r#"{"reason":"left open"}"#).await.json();
+    let done = client.post(path, r#"{"reason":"left open"}"#).await.json();
     assert_eq!(done["outcome"], "aborted");
     assert_eq!(done["before"]["state"], "Ongoing");
     assert_eq!(done["after"]["state"], "CompleteAbort");
-    let again = site.post(path, r#"{"reason":"left open"}"#).await;
+    let again = client.post(path, r#"{"reason":"left open"}"#).await;
     assert_eq!(again.status, 409);
     assert_eq!(again.json()["kafkaErrorCode"], 48);
-    let entries = audit(&site).await;
+    let entries = audit(&client).await;
     let shown = |entry: &Value| {
         let fields = ["action", "reason", "status", "before", "after"];
         fields.map(|field| entry.get(field).cloned().unwrap_or_default())
@@ -55,8 +58,8 @@ async fn an_abort_is_planned_then_done_and_audited() {
 }
 
 #[tokio::test]
-async fn an_abort_of_what_changed_does_nothing() {
-    let site = Site::new(Double::new());
+async fn abort_with_bad_body_or_failed_precondition_is_rejected() {
+    let client = TestClient::new(FakeBroker::new());
     let path = format!("{}/abort", path_of(HOSTILE));
     for (body, status) in [
         ("", 400),
@@ -70,46 +73,49 @@ async fn an_abort_of_what_changed_does_nothing() {
         (r#"{"reason":"x","txnSeq":-1}"#, 400),
     ] {
         assert_eq!(
-            site.post(&path, body).await.json()["status"],
+            client.post(&path, body).await.json()["status"],
             status,
             "{body}"
         );
     }
     let long = format!(r#"{{"reason":"{}"}}"#, "x".repeat(2000));
-    assert_eq!(site.post(&path, &long).await.json()["status"], 400);
+    assert_eq!(client.post(&path, &long).await.json()["status"], 400);
     let huge = format!(r#"{{"reason":"{}"}}"#, "x".repeat(1 << 17));
-    assert_eq!(site.post(&path, &huge).await.json()["status"], 413);
+    assert_eq!(client.post(&path, &huge).await.json()["status"], 413);
     let request = |etag: &str| {
         let request = Request::post(&path).header("if-match", etag);
         let request = request.header("content-type", "application/json");
         request.body(Body::from(r#"{"reason":"x"}"#)).unwrap()
     };
     for other in ["\"old\"", "\"a\", \"b\"", "W/\"a\"", ""] {
-        assert_eq!(site.send(request(other)).await.json()["status"], 412);
+        assert_eq!(client.send(request(other)).await.json()["status"], 412);
     }
-    let one = site.get(&path_of(HOSTILE)).await.json();
+    let one = client.get(&path_of(HOSTILE)).await.json();
     assert_eq!(one["state"], "Ongoing");
     let etag = format!("\"old\" , {}", one["etag"].as_str().unwrap());
-    assert_eq!(site.send(request(&etag)).await.json()["outcome"], "aborted");
-    let target = audit(&site).await[0]["target"].clone();
+    assert_eq!(
+        client.send(request(&etag)).await.json()["outcome"],
+        "aborted"
+    );
+    let target = audit(&client).await[0]["target"].clone();
     assert_eq!(target, HOSTILE);
-    let none = site.post("/api/v1/transactions/none/abort", r#"{"reason":"x"}"#);
+    let none = client.post("/api/v1/transactions/none/abort", r#"{"reason":"x"}"#);
     assert_eq!(none.await.json()["status"], 404);
-    let prepared = site
+    let prepared = client
         .post("/api/v1/transactions/prepared/abort?dry_run", "")
         .await;
     assert_eq!(prepared.json()["kafkaErrorCode"], 51);
 }
 
 #[tokio::test]
-async fn an_abort_that_is_decided_is_no_failure_and_one_that_is_not_is() {
-    let abort = async |refuses| {
-        let site = Site::new(Double {
-            refuses: Some(refuses),
-            ..Double::new()
+async fn durable_abort_succeeds_and_fenced_abort_fails() {
+    let abort = async |abort_error| {
+        let client = TestClient::new(FakeBroker {
+            abort_error: Some(abort_error),
+            ..FakeBroker::new()
         });
         let path = "/api/v1/transactions/open/abort";
-        site.post(path, r#"{"reason":"x"}"#).await.json()
+        client.post(path, r#"{"reason":"x"}"#).await.json()
     };
     let decided = abort(TxnError::CoordinatorNotAvailable).await;
     assert_eq!(decided["outcome"], "deciding");
@@ -122,20 +128,20 @@ async fn an_abort_that_is_decided_is_no_failure_and_one_that_is_not_is() {
 }
 
 #[tokio::test]
-async fn passes_say_what_they_came_to() {
-    let site = Site::new(Double::new());
-    let pass = site.post("/api/v1/reaper/run", "").await.json();
+async fn reaper_and_reconcile_passes_report_their_results() {
+    let client = TestClient::new(FakeBroker::new());
+    let pass = client.post("/api/v1/reaper/run", "").await.json();
     assert_eq!(pass["done"], json!([HOSTILE]));
     assert_eq!(
         pass["unfinished"],
         json!([{"transactionalId": "x", "reason": "held"}])
     );
     assert_eq!(pass["remaining"], 3);
-    let pass = site
+    let pass = client
         .post("/api/v1/reconcile/run", r#"{"reason":"why"}"#)
         .await;
     assert_eq!(pass.json()["done"], json!([]));
-    let actions: Vec<_> = audit(&site)
+    let actions: Vec<_> = audit(&client)
         .await
         .iter()
         .map(|one| one["action"].clone())
@@ -144,10 +150,10 @@ async fn passes_say_what_they_came_to() {
 }
 
 #[tokio::test]
-async fn faults_are_added_and_released_where_they_are_enabled() {
-    let site = Site::new(Double::new());
+async fn faults_can_be_added_and_released_when_enabled() {
+    let client = TestClient::new(FakeBroker::new());
     let path = "/api/v1/faults";
-    let added = site
+    let added = client
         .post(
             path,
             r#"{"kind":"hold-markers","transactionalId":"prepared"}"#,
@@ -156,66 +162,69 @@ async fn faults_are_added_and_released_where_they_are_enabled() {
     assert_eq!(added.status, 201);
     assert_eq!(added.json()["id"], 1);
     // The remedy for the blocked partition names the fault.
-    let lso = site
+    let lso = client
         .get("/api/v1/topics/orders/partitions/1/lso")
         .await
         .json();
     assert_eq!(lso["remedies"][0]["request"], "DELETE /api/v1/faults/1");
     assert_eq!(
-        site.post(path, r#"{"kind":"boom"}"#).await.json()["status"],
+        client.post(path, r#"{"kind":"boom"}"#).await.json()["status"],
         400
     );
     assert_eq!(
-        site.get(path).await.json()["faults"][0]["kind"],
+        client.get(path).await.json()["faults"][0]["kind"],
         "hold-markers"
     );
     let release = async |number: u64| {
         let request = Request::delete(format!("{path}/{number}"));
-        site.send(request.body(Body::empty()).unwrap()).await.status
+        client
+            .send(request.body(Body::empty()).unwrap())
+            .await
+            .status
     };
     assert_eq!(release(1).await, 204);
     assert_eq!(release(1).await, 404);
-    assert_eq!(site.get(path).await.json()["faults"], json!([]));
+    assert_eq!(client.get(path).await.json()["faults"], json!([]));
 }
 
 #[tokio::test]
 async fn an_abort_never_hits_the_next_transaction() {
-    let site = Site::new(Double {
-        moves_on: true,
-        ..Double::new()
+    let client = TestClient::new(FakeBroker {
+        begins_next_txn: true,
+        ..FakeBroker::new()
     });
-    let one = site.get("/api/v1/transactions/open").await.json();
+    let one = client.get("/api/v1/transactions/open").await.json();
     let request = Request::post("/api/v1/transactions/open/abort")
         .header("if-match", one["etag"].as_str().unwrap())
         .header("content-type", "application/json");
     let body = Body::from(r#"{"reason":"x"}"#);
-    let answer = site.send(request.body(body).unwrap()).await.json();
-    assert_eq!(answer["status"], 412, "{answer:#}");
-    let next = site.get("/api/v1/transactions/open").await.json();
-    let is = (&next["state"], &next["txnSeq"]);
-    assert_eq!(is, (&json!("Ongoing"), &json!(2)));
-    let entry = &audit(&site).await[0];
+    let response = client.send(request.body(body).unwrap()).await.json();
+    assert_eq!(response["status"], 412, "{response:#}");
+    let next = client.get("/api/v1/transactions/open").await.json();
+    let actual = (&next["state"], &next["txnSeq"]);
+    assert_eq!(actual, (&json!("Ongoing"), &json!(2)));
+    let entry = &audit(&client).await[0];
     assert_eq!(entry["status"], 412);
 }
 
 /// Sends a request and cancels it once its action has begun. Returns the audit log.
 #[allow(clippy::disallowed_methods, reason = "a caller")]
-async fn give_up(path: &'static str) -> Vec<Value> {
-    let held = Arc::new(Held::default());
-    let site = Site::new(Double {
-        held: Some(Arc::clone(&held)),
-        ..Double::new()
+async fn cancel_in_flight(path: &'static str) -> Vec<Value> {
+    let pause = Arc::new(Pause::default());
+    let client = TestClient::new(FakeBroker {
+        pause: Some(Arc::clone(&pause)),
+        ..FakeBroker::new()
     });
-    let caller = site.clone();
+    let caller = client.clone();
     let caller = tokio::spawn(async move { caller.post(path, r#"{"reason":"why"}"#).await });
-    held.begun.notified().await;
+    pause.begun.notified().await;
     caller.abort();
     assert!(caller.await.unwrap_err().is_cancelled());
-    assert!(audit(&site).await.is_empty());
-    held.go_on.notify_one();
+    assert!(audit(&client).await.is_empty());
+    pause.resume.notify_one();
     let mut pace = tokio::time::interval(std::time::Duration::from_millis(5));
     for _ in 0..12_000 {
-        let entries = audit(&site).await;
+        let entries = audit(&client).await;
         if !entries.is_empty() {
             return entries;
         }
@@ -225,13 +234,13 @@ async fn give_up(path: &'static str) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn what_is_carried_out_is_audited_whoever_goes_away() {
-    let entries = give_up("/api/v1/transactions/open/abort").await;
+async fn action_completes_and_is_audited_after_client_disconnects() {
+    let entries = cancel_in_flight("/api/v1/transactions/open/abort").await;
     let fields = ["action", "target", "reason", "outcome", "after"];
     let shown = fields.map(|field| entries[0][field].clone());
     let expected = ["abort", "open", "why", "aborted", "CompleteAbort"];
     assert_eq!(shown, expected.map(Value::from));
-    let entries = give_up("/api/v1/reaper/run").await;
+    let entries = cancel_in_flight("/api/v1/reaper/run").await;
     let shown = ["action", "reason", "outcome"].map(|field| entries[0][field].clone());
     let outcome = "1 completed, 1 unfinished, 3 left for the next pass";
     let expected = ["reaper-run", "why", outcome];
@@ -239,18 +248,18 @@ async fn what_is_carried_out_is_audited_whoever_goes_away() {
 }
 
 #[tokio::test]
-async fn the_audit_has_pages() {
-    let site = Site::new(Double::new());
+async fn audit_log_is_paginated() {
+    let client = TestClient::new(FakeBroker::new());
     for _ in 0..5 {
-        site.post("/api/v1/reaper/run", "").await;
+        client.post("/api/v1/reaper/run", "").await;
     }
     let mut path = "/api/v1/audit?page_size=2".to_owned();
     let mut seen = Vec::new();
     loop {
-        let answer = site.get(&path).await;
-        let entries = answer.json()["entries"].as_array().unwrap().clone();
+        let response = client.get(&path).await;
+        let entries = response.json()["entries"].as_array().unwrap().clone();
         seen.extend(entries.iter().map(|entry| entry["seq"].as_u64().unwrap()));
-        match answer.next() {
+        match response.next_page() {
             Some(next) => path = next,
             None => break,
         }

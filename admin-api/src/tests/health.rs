@@ -3,23 +3,23 @@ use axum::http::Request;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use tower::ServiceExt as _;
 
-use super::double::parts;
+use super::fake_broker::parts;
 use crate::*;
 
-struct Double {
-    damaged: bool,
+struct FakeHealth {
+    unhealthy: bool,
 }
 
-impl Views for Double {
+impl Views for FakeHealth {
     fn live(&self) -> Result<(), String> {
-        if self.damaged {
+        if self.unhealthy {
             return Err("no progress for 7 s".to_owned());
         }
         Ok(())
     }
 
     fn checks(&self) -> Vec<Check> {
-        let store = if self.damaged {
+        let store = if self.unhealthy {
             Err("disk full".to_owned())
         } else {
             Ok(())
@@ -28,7 +28,7 @@ impl Views for Double {
     }
 
     fn metrics(&self) -> Result<String, String> {
-        if self.damaged {
+        if self.unhealthy {
             return Err("cannot".to_owned());
         }
         Ok("# EOF\n".to_owned())
@@ -36,10 +36,10 @@ impl Views for Double {
 }
 
 /// Status, content type and body.
-async fn ask(damaged: bool, method: &str, path: &str) -> (u16, String, String) {
+async fn send(unhealthy: bool, method: &str, path: &str) -> (u16, String, String) {
     let request = Request::builder().method(method).uri(path);
     let request = request.body(Body::empty()).unwrap();
-    let response = router(parts(Arc::new(Double { damaged })))
+    let response = router(parts(Arc::new(FakeHealth { unhealthy })))
         .oneshot(request)
         .await
         .unwrap();
@@ -60,19 +60,19 @@ async fn ask(damaged: bool, method: &str, path: &str) -> (u16, String, String) {
 }
 
 #[tokio::test]
-async fn a_healthy_process_says_so() {
+async fn healthy_broker_passes_probes() {
     for path in ["/livez", "/readyz", "/readyz?exclude=store"] {
-        let (status, _, body) = ask(false, "GET", path).await;
+        let (status, _, body) = send(false, "GET", path).await;
         assert_eq!((status, body.as_str()), (200, "ok"), "{path}");
     }
-    let (status, _, body) = ask(false, "GET", "/readyz?verbose").await;
+    let (status, _, body) = send(false, "GET", "/readyz?verbose").await;
     assert_eq!(
         (status, body.as_str()),
         (200, "[+]listeners ok\n[+]store ok\nready\n")
     );
-    let (status, _, body) = ask(false, "GET", "/livez?verbose").await;
+    let (status, _, body) = send(false, "GET", "/livez?verbose").await;
     assert_eq!((status, body.as_str()), (200, "[+]workers ok\nlive\n"));
-    let (status, content_type, body) = ask(false, "GET", "/metrics").await;
+    let (status, content_type, body) = send(false, "GET", "/metrics").await;
     assert!(status == 200 && body.ends_with("# EOF\n"), "{body}");
     assert!(content_type.starts_with("application/openmetrics-text"));
 }
@@ -85,7 +85,7 @@ async fn metrics_have_the_format_that_the_scraper_accepts() {
         (both, "application/openmetrics-text"),
     ] {
         let request = Request::get("/metrics").header(ACCEPT, accept);
-        let router = router(parts(Arc::new(Double { damaged: false })));
+        let router = router(parts(Arc::new(FakeHealth { unhealthy: false })));
         let response = router.oneshot(request.body(Body::empty()).unwrap());
         let headers = response.await.unwrap().into_parts().0.headers;
         assert!(headers[CONTENT_TYPE].to_str().unwrap().starts_with(format));
@@ -93,7 +93,7 @@ async fn metrics_have_the_format_that_the_scraper_accepts() {
 }
 
 #[tokio::test]
-async fn an_unhealthy_one_says_why() {
+async fn unhealthy_broker_reports_the_reason() {
     for (path, expected, detail) in [
         ("/livez", 503, "no progress for 7 s"),
         ("/readyz", 503, "store: disk full"),
@@ -104,7 +104,7 @@ async fn an_unhealthy_one_says_why() {
             "unknown path; try /, /api/v1/..., /openapi.json, /livez, /readyz or /metrics",
         ),
     ] {
-        let (status, content_type, body) = ask(true, "GET", path).await;
+        let (status, content_type, body) = send(true, "GET", path).await;
         assert_eq!(
             (status, content_type.as_str()),
             (expected, "application/problem+json")
@@ -113,15 +113,15 @@ async fn an_unhealthy_one_says_why() {
         assert_eq!(problem["status"], expected);
         assert_eq!(problem["detail"], detail);
     }
-    let (status, _, body) = ask(true, "GET", "/readyz?verbose").await;
+    let (status, _, body) = send(true, "GET", "/readyz?verbose").await;
     assert_eq!(status, 503);
     assert_eq!(
         body,
         "[+]listeners ok\n[-]store failed: disk full\nnot ready\n"
     );
-    let (status, _, body) = ask(true, "GET", "/readyz?verbose&exclude=store").await;
+    let (status, _, body) = send(true, "GET", "/readyz?verbose&exclude=store").await;
     assert_eq!((status, body.as_str()), (200, "[+]listeners ok\nready\n"));
-    let (status, content_type, _) = ask(false, "POST", "/readyz").await;
+    let (status, content_type, _) = send(false, "POST", "/readyz").await;
     assert_eq!(
         (status, content_type.as_str()),
         (405, "application/problem+json")
@@ -129,25 +129,25 @@ async fn an_unhealthy_one_says_why() {
 }
 
 #[tokio::test]
-async fn a_parameter_that_is_not_known_is_an_error_and_a_check_is_told() {
+async fn unknown_parameter_is_rejected_and_unknown_check_is_reported() {
     for path in ["/readyz", "/livez", "/metrics", "/openapi.json"] {
-        let (status, content_type, body) = ask(false, "GET", &format!("{path}?bogus")).await;
-        let is = (status, content_type.as_str());
-        assert_eq!(is, (400, "application/problem+json"), "{path}");
+        let (status, content_type, body) = send(false, "GET", &format!("{path}?bogus")).await;
+        let actual = (status, content_type.as_str());
+        assert_eq!(actual, (400, "application/problem+json"), "{path}");
         assert!(body.contains("bogus"), "{body}");
     }
-    let (status, _, body) = ask(false, "GET", "/readyz?exclude=stoer&exclude=store").await;
-    let told = "ok\nstoer: unknown check, ignored";
-    assert_eq!((status, body.as_str()), (200, told));
-    let (status, _, body) = ask(true, "GET", "/readyz?verbose=1&exclude=stoer").await;
-    let told = "[+]listeners ok\n[-]store failed: disk full\n\
+    let (status, _, body) = send(false, "GET", "/readyz?exclude=stoer&exclude=store").await;
+    let expected = "ok\nstoer: unknown check, ignored";
+    assert_eq!((status, body.as_str()), (200, expected));
+    let (status, _, body) = send(true, "GET", "/readyz?verbose=1&exclude=stoer").await;
+    let expected = "[+]listeners ok\n[-]store failed: disk full\n\
         [?]stoer: unknown check, ignored\nnot ready\n";
-    assert_eq!((status, body.as_str()), (503, told));
+    assert_eq!((status, body.as_str()), (503, expected));
 }
 
-struct Partly;
+struct Degraded;
 
-impl Views for Partly {
+impl Views for Degraded {
     fn live(&self) -> Result<(), String> {
         Ok(())
     }
@@ -167,7 +167,7 @@ impl Views for Partly {
 }
 
 #[tokio::test]
-async fn what_is_degraded_is_ready_and_says_what_is_wrong() {
+async fn degraded_broker_is_ready_and_reports_the_reason() {
     let verbose = "[+]listeners ok\n[~]partitions degraded: 1 of 3 is offline\n[+]disk ok\nready\n";
     for (path, expected) in [
         ("/readyz", "ok, degraded\npartitions: 1 of 3 is offline"),
@@ -175,7 +175,7 @@ async fn what_is_degraded_is_ready_and_says_what_is_wrong() {
         ("/readyz?verbose", verbose),
     ] {
         let request = Request::builder().uri(path).body(Body::empty()).unwrap();
-        let response = router(parts(Arc::new(Partly)))
+        let response = router(parts(Arc::new(Degraded)))
             .oneshot(request)
             .await
             .unwrap();

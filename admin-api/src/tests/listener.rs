@@ -8,78 +8,79 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::double::{Double, Held, Well, parts};
-use crate::listener::{ARRIVAL_MAX, CONNECTIONS_MAX};
+use super::fake_broker::{FakeBroker, Healthy, Pause, parts};
+use crate::listener::{CONNECTIONS_MAX, READ_TIMEOUT};
 use crate::*;
 
 /// The timeout for a response that should arrive immediately.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 #[allow(clippy::disallowed_methods, reason = "ends with the test")]
-fn served(double: Double) -> SocketAddr {
+fn start_server(broker: FakeBroker) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let parts = Parts {
-        txns: Arc::new(double),
-        ..parts(Arc::new(Well))
+        txns: Arc::new(broker),
+        ..parts(Arc::new(Healthy))
     };
     drop(tokio::spawn(serve(listener, parts, std::future::pending())));
     address
 }
 
-async fn sending(address: SocketAddr, text: &str) -> TcpStream {
+async fn connect_and_send(address: SocketAddr, text: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(text.as_bytes()).await.unwrap();
     stream
 }
 
-async fn rest(mut stream: TcpStream) -> String {
-    let mut answer = Vec::new();
-    let read = timeout(PATIENCE, stream.read_to_end(&mut answer)).await;
+async fn read_until_closed(mut stream: TcpStream) -> String {
+    let mut response = Vec::new();
+    let read = timeout(TIMEOUT, stream.read_to_end(&mut response)).await;
     // A connection reset also counts as a close.
     read.unwrap().ok();
-    String::from_utf8(answer).unwrap()
+    String::from_utf8(response).unwrap()
 }
 
 async fn probe(address: SocketAddr) -> String {
     let request = "GET /livez HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
-    rest(sending(address, request).await).await
+    read_until_closed(connect_and_send(address, request).await).await
 }
 
 #[tokio::test]
-async fn connections_that_trickle_do_not_keep_a_probe_out() {
-    for begun in [
+async fn stalled_connections_do_not_block_probes() {
+    for partial_request in [
         "",
         "GET /livez HTTP/1.1\r\nHost: a\r\nX: ",
         "POST /api/v1/reaper/run HTTP/1.1\r\nHost: localhost\r\n\
          Content-Type: application/json\r\nContent-Length: 9\r\n\r\n{",
     ] {
-        let address = served(Double::new());
+        let address = start_server(FakeBroker::new());
         let mut held = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {
-            held.push(sending(address, begun).await);
+            held.push(connect_and_send(address, partial_request).await);
         }
         for _ in 0..3 {
-            let answer = probe(address).await;
-            assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
+            let response = probe(address).await;
+            assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_body_that_says_to_be_too_long_is_not_waited_for() {
+async fn oversized_content_length_is_rejected_without_reading_body() {
     let request = "POST /api/v1/reaper/run HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
         Content-Type: application/json\r\nContent-Length: 10000000000\r\n\r\n{";
-    let answer = rest(sending(served(Double::new()), request).await).await;
-    assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
+    let response =
+        read_until_closed(connect_and_send(start_server(FakeBroker::new()), request).await).await;
+    assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
 }
 
 #[tokio::test]
-async fn what_is_being_answered_is_not_closed_for_a_new_connection() {
-    let held = Arc::new(Held::default());
-    let address = served(Double {
-        held: Some(Arc::clone(&held)),
-        ..Double::new()
+async fn connection_with_request_in_flight_is_not_evicted() {
+    let pause = Arc::new(Pause::default());
+    let address = start_server(FakeBroker {
+        pause: Some(Arc::clone(&pause)),
+        ..FakeBroker::new()
     });
     let body = r#"{"reason":"x"}"#;
     let request = format!(
@@ -87,32 +88,35 @@ async fn what_is_being_answered_is_not_closed_for_a_new_connection() {
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     );
-    let abort = sending(address, &request).await;
-    held.begun.notified().await;
+    let abort = connect_and_send(address, &request).await;
+    pause.begun.notified().await;
     let mut others = Vec::new();
     for _ in 0..2 * CONNECTIONS_MAX {
-        others.push(sending(address, "GET / HTTP/1.1\r\n").await);
+        others.push(connect_and_send(address, "GET / HTTP/1.1\r\n").await);
     }
     assert!(probe(address).await.starts_with("HTTP/1.1 200 OK"));
-    held.go_on.notify_one();
-    let answer = rest(abort).await;
+    pause.resume.notify_one();
+    let response = read_until_closed(abort).await;
     assert!(
-        answer.starts_with("HTTP/1.1 200 OK") && answer.contains("aborted"),
-        "{answer}"
+        response.starts_with("HTTP/1.1 200 OK") && response.contains("aborted"),
+        "{response}"
     );
 }
 
 #[tokio::test]
-async fn a_request_that_does_not_arrive_in_time_is_given_up() {
-    let address = served(Double {
-        late: Some(ARRIVAL_MAX),
-        ..Double::new()
+async fn incomplete_request_is_closed_at_read_timeout() {
+    let address = start_server(FakeBroker {
+        skipped_sleep: Some(READ_TIMEOUT),
+        ..FakeBroker::new()
     });
-    for begun in [
+    for partial_request in [
         "G",
         "GET /livez HTTP/1.1\r\nX: ",
         "GET /livez HTTP/1.1\r\n\r",
     ] {
-        assert_eq!(rest(sending(address, begun).await).await, "");
+        assert_eq!(
+            read_until_closed(connect_and_send(address, partial_request).await).await,
+            ""
+        );
     }
 }

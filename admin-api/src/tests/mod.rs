@@ -2,9 +2,9 @@
 
 mod access;
 mod actions;
-mod double;
+mod console;
+mod fake_broker;
 mod health;
 mod listener;
-mod page;
 mod problems;
 mod reading;

@@ -4,10 +4,10 @@ use axum::body::Body;
 use axum::http::Request;
 use serde_json::json;
 
-use super::double::{Double, Site};
+use super::fake_broker::{FakeBroker, TestClient};
 
 /// Bad requests for every route: method, path, body, expected status and rejected parameter.
-const BAD: &[(&str, &str, &str, u16, &str)] = &[
+const BAD_REQUESTS: &[(&str, &str, &str, u16, &str)] = &[
     (
         "GET",
         "/api/v1/transactions?state=ongoing",
@@ -315,44 +315,51 @@ const BAD: &[(&str, &str, &str, u16, &str)] = &[
 ];
 
 #[tokio::test]
-async fn bad_input_is_a_problem_that_names_it() {
-    let site = Site::new(Double::new());
-    for (method, path, body, status, name) in BAD {
+async fn bad_input_returns_a_problem_naming_the_parameter() {
+    let client = TestClient::new(FakeBroker::new());
+    for (method, path, body, status, name) in BAD_REQUESTS {
         let request = Request::builder().method(*method).uri(*path);
         let request = request.header("content-type", "application/json");
-        let answer = site.send(request.body(Body::from(*body)).unwrap()).await;
-        let case = format!("{method} {path} {body}: {}", answer.text);
-        assert_eq!(answer.status, *status, "{case}");
-        let problem = answer.json();
+        let response = client.send(request.body(Body::from(*body)).unwrap()).await;
+        let case = format!("{method} {path} {body}: {}", response.text);
+        assert_eq!(response.status, *status, "{case}");
+        let problem = response.json();
         let detail = problem["detail"].as_str().unwrap();
         assert!(!detail.is_empty(), "{case}");
         // The problem's type is a path that explains it.
-        let kind = site.get(problem["type"].as_str().unwrap()).await;
+        let kind = client.get(problem["type"].as_str().unwrap()).await;
         assert_eq!(kind.status, 200, "{case}");
         let title = problem["title"].as_str().unwrap();
         assert!(kind.text.starts_with(title), "{case}: {}", kind.text);
         let named = problem.pointer("/invalidParams/0/name");
         let named = named.map_or("", |name| name.as_str().unwrap());
         assert_eq!(named, *name, "{case}");
-        let later = answer.headers.contains_key("retry-after");
+        let has_retry_after = response.headers.contains_key("retry-after");
         assert_eq!(
-            later,
+            has_retry_after,
             problem["retriable"] == true && *status == 503,
             "{case}"
         );
     }
     // No rejected request changed any state.
-    let list = site.get("/api/v1/transactions").await.json();
+    let list = client.get("/api/v1/transactions").await.json();
     let states = json!({"CompleteCommit": 1, "Ongoing": 2, "PrepareCommit": 1});
     assert_eq!(list["byState"], states);
     // The table covers every route.
-    let document = site.get("/openapi.json").await.json();
+    let document = client.get("/openapi.json").await.json();
     for path in document["paths"].as_object().unwrap().keys() {
-        let like = |asked: &str| {
-            let asked = asked.split('?').next().unwrap().split('/');
-            let same = |(of, is): (&str, &str)| of == is || of.starts_with('{');
-            asked.clone().count() == path.split('/').count() && path.split('/').zip(asked).all(same)
+        let matches_route = |requested: &str| {
+            let requested = requested.split('?').next().unwrap().split('/');
+            let same =
+                |(pattern, actual): (&str, &str)| pattern == actual || pattern.starts_with('{');
+            requested.clone().count() == path.split('/').count()
+                && path.split('/').zip(requested).all(same)
         };
-        assert!(BAD.iter().any(|(_, asked, ..)| like(asked)), "{path}");
+        assert!(
+            BAD_REQUESTS
+                .iter()
+                .any(|(_, requested, ..)| matches_route(requested)),
+            "{path}"
+        );
     }
 }

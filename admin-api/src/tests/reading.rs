@@ -1,13 +1,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use coordinator::machine::txn::{OwedEntry, TxnState};
+use coordinator::machine::txn::{PendingWork, TxnState};
 use coordinator::service::txns::{SlotGap, SlotState};
 use coordinator::volume::format::HistoryLine;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use super::double::{Double, HOSTILE, NOW, Site, entry, ongoing, pid};
+use super::fake_broker::{FakeBroker, HOSTILE, NOW, TestClient, entry, ongoing, pid};
 
 fn ids(list: &Value) -> Vec<&str> {
     let list = list["transactions"].as_array().unwrap().iter();
@@ -21,8 +21,8 @@ pub(super) fn path_of(id: &str) -> String {
 }
 
 #[tokio::test]
-async fn filters_are_combined_and_wrong_ones_are_refused() {
-    let site = Site::new(Double::new());
+async fn filters_are_combined_and_invalid_ones_are_rejected() {
+    let client = TestClient::new(FakeBroker::new());
     let everything = [HOSTILE, "done", "open", "prepared"];
     for (query, expected) in [
         ("", &everything[..]),
@@ -48,14 +48,14 @@ async fn filters_are_combined_and_wrong_ones_are_refused() {
         ("min_age_ms=-1", &everything),
         ("overdue=true", &[HOSTILE]),
     ] {
-        let answer = site.get(&format!("/api/v1/transactions?{query}")).await;
-        assert_eq!(answer.status, 200, "{query}: {}", answer.text);
-        let list = answer.json();
+        let response = client.get(&format!("/api/v1/transactions?{query}")).await;
+        assert_eq!(response.status, 200, "{query}: {}", response.text);
+        let list = response.json();
         assert_eq!(ids(&list), expected, "{query}");
         assert_eq!(list["matched"], expected.len(), "{query}");
         assert_eq!(list["source"], "owner");
         assert_eq!(list["asOf"], "2026-09-21T14:14:20.000Z");
-        assert_eq!(answer.headers["cache-control"], "no-store");
+        assert_eq!(response.headers["cache-control"], "no-store");
     }
     for (query, name) in [
         ("state=ongoing", "state"),
@@ -71,15 +71,15 @@ async fn filters_are_combined_and_wrong_ones_are_refused() {
         ("coordinator=-1", "coordinator"),
         ("id_prefix=%ff", "id_prefix"),
     ] {
-        let answer = site.get(&format!("/api/v1/transactions?{query}")).await;
-        assert_eq!(answer.status, 400, "{query}");
-        assert_eq!(answer.json()["invalidParams"][0]["name"], name, "{query}");
+        let response = client.get(&format!("/api/v1/transactions?{query}")).await;
+        assert_eq!(response.status, 400, "{query}");
+        assert_eq!(response.json()["invalidParams"][0]["name"], name, "{query}");
     }
 }
 
 /// A broker with 10,000 transactional ids, half of which have an open transaction.
-fn many() -> Double {
-    let double = Double::default();
+fn broker_with_many_ids() -> FakeBroker {
+    let broker = FakeBroker::default();
     for n in 0..10_000 {
         let state = if n % 2 == 0 {
             TxnState::Ongoing
@@ -89,14 +89,14 @@ fn many() -> Double {
         let mut entry = entry(n, state);
         entry.start_ms = (n % 2 == 0).then_some(NOW - n % 100);
         let id = format!("tx {n}/\u{1f980}").into();
-        double.ids.lock().insert(id, entry);
+        broker.ids.lock().insert(id, entry);
     }
-    double
+    broker
 }
 
 #[tokio::test]
-async fn pages_have_every_id_once_and_links_lead_on() {
-    let site = Site::new(many());
+async fn following_next_links_returns_every_id_once() {
+    let client = TestClient::new(broker_with_many_ids());
     for (query, count, pages) in [
         ("page_size=1000&sort=id", 10_000, 10),
         ("page_size=999&sort=-age", 10_000, 11),
@@ -104,15 +104,15 @@ async fn pages_have_every_id_once_and_links_lead_on() {
         ("page_size=1000&id_prefix=tx%201", 1_111, 2),
     ] {
         let mut next = Some(format!("/api/v1/transactions?{query}"));
-        let (mut seen, mut asked) = (Vec::new(), 0);
+        let (mut seen, mut requests) = (Vec::new(), 0);
         while let Some(path) = next {
-            let answer = site.get(&path).await;
-            let list = answer.json();
+            let response = client.get(&path).await;
+            let list = response.json();
             assert_eq!(list["matched"], count, "{path}");
             seen.extend(ids(&list).into_iter().map(str::to_owned));
-            next = answer.next();
+            next = response.next_page();
             assert_eq!(next.is_some(), list.get("nextPageToken").is_some());
-            asked += 1;
+            requests += 1;
         }
         let (first, last) = (seen[0].clone(), seen[count - 1].clone());
         if query.contains("sort=-age") {
@@ -123,22 +123,22 @@ async fn pages_have_every_id_once_and_links_lead_on() {
         }
         seen.sort();
         seen.dedup();
-        assert_eq!((seen.len(), asked), (count, pages), "{query}");
+        assert_eq!((seen.len(), requests), (count, pages), "{query}");
     }
-    let list = site.get("/api/v1/transactions?page_size=1").await.json();
+    let list = client.get("/api/v1/transactions?page_size=1").await.json();
     assert_eq!(list["byState"], json!({"Empty": 5_000, "Ongoing": 5_000}));
     // A page token from another sort order is rejected.
     let token = list["nextPageToken"].as_str().unwrap();
     let other = format!("/api/v1/transactions?sort=-age&page_token={token}");
-    assert_eq!(site.get(&other).await.status, 400);
+    assert_eq!(client.get(&other).await.status, 400);
 }
 
 #[tokio::test]
-async fn one_id_says_what_it_does_and_what_comes_next() {
-    let site = Site::new(Double::new());
-    let answer = site.get("/api/v1/transactions/open").await;
-    let one = answer.json();
-    assert_eq!(answer.headers["etag"].to_str().unwrap(), one["etag"]);
+async fn transaction_detail_shows_state_and_next_step() {
+    let client = TestClient::new(FakeBroker::new());
+    let response = client.get("/api/v1/transactions/open").await;
+    let one = response.json();
+    assert_eq!(response.headers["etag"].to_str().unwrap(), one["etag"]);
     assert_eq!(one["state"], "Ongoing");
     assert_eq!(one["producerId"], pid(1));
     assert_eq!(one["ageMs"], 50_000);
@@ -146,54 +146,57 @@ async fn one_id_says_what_it_does_and_what_comes_next() {
     assert_eq!(one["next"]["action"], "abort-by-timeout");
     assert_eq!(one["next"]["atMs"], NOW + 10_000);
     assert_eq!(one["client"]["software"], "librdkafka 2");
-    let on = &one["partitionStates"][0];
-    assert_eq!(on["holdsLastStableOffset"], true);
+    let partition_state = &one["partitionStates"][0];
+    assert_eq!(partition_state["holdsLastStableOffset"], true);
     assert_eq!(
-        (&on["firstOffset"], &on["highWatermark"]),
+        (
+            &partition_state["firstOffset"],
+            &partition_state["highWatermark"]
+        ),
         (&json!(0), &json!(6))
     );
-    let prepared = site.get("/api/v1/transactions/prepared").await.json();
+    let prepared = client.get("/api/v1/transactions/prepared").await.json();
     assert_eq!(prepared["next"]["action"], "write-markers");
     // An id with special characters is returned unchanged.
-    let hostile = site.get(&path_of(HOSTILE)).await.json();
+    let hostile = client.get(&path_of(HOSTILE)).await.json();
     assert_eq!(hostile["transactionalId"], HOSTILE);
     for unknown in [path_of("nobody"), path_of("open/abort"), path_of("..%2f")] {
-        assert_eq!(site.get(&unknown).await.status, 404, "{unknown}");
+        assert_eq!(client.get(&unknown).await.status, 404, "{unknown}");
     }
     assert_eq!(
-        site.get("/api/v1/transactions/%ff").await.json()["status"],
+        client.get("/api/v1/transactions/%ff").await.json()["status"],
         400
     );
     assert_eq!(
-        site.get("/api/v1/transactions/open?x=1").await.json()["status"],
+        client.get("/api/v1/transactions/open?x=1").await.json()["status"],
         400
     );
 }
 
 #[tokio::test]
-async fn what_a_damaged_slot_has_is_said_to_be_missing() {
+async fn corrupt_slot_is_reported_as_missing() {
     let gap = SlotGap {
         slot: 7,
         state: SlotState::Damaged,
     };
-    let site = Site::new(Double {
+    let client = TestClient::new(FakeBroker {
         gaps: vec![gap],
-        ..Double::new()
+        ..FakeBroker::new()
     });
-    let list = site.get("/api/v1/transactions").await.json();
+    let list = client.get("/api/v1/transactions").await.json();
     assert_eq!(
         list["missingSlots"],
         json!([{"slot": 7, "state": "damaged"}])
     );
-    let answer = site.get("/api/v1/transactions/damaged").await;
-    let problem = answer.json();
-    assert_eq!(answer.status, 503);
-    assert_eq!(answer.headers["retry-after"], "1");
+    let response = client.get("/api/v1/transactions/damaged").await;
+    let problem = response.json();
+    assert_eq!(response.status, 503);
+    assert_eq!(response.headers["retry-after"], "1");
     assert_eq!(problem["kafkaErrorCode"], 15);
     assert_eq!(problem["kafkaErrorName"], "COORDINATOR_NOT_AVAILABLE");
     assert!(problem["detail"].as_str().unwrap().contains("slot 7"));
     // An open transaction that no coordinator knows may belong to the corrupt slot.
-    let lso = site
+    let lso = client
         .get("/api/v1/topics/orders/partitions/3/lso")
         .await
         .json();
@@ -203,12 +206,12 @@ async fn what_a_damaged_slot_has_is_said_to_be_missing() {
 
 #[tokio::test]
 async fn the_last_stable_offset_is_explained() {
-    let site = Site::new(Double::new());
-    let ask = async |partition: i32| {
+    let client = TestClient::new(FakeBroker::new());
+    let get_lso = async |partition: i32| {
         let path = format!("/api/v1/topics/orders/partitions/{partition}/lso");
-        site.get(&path).await.json()
+        client.get(&path).await.json()
     };
-    let open = ask(0).await;
+    let open = get_lso(0).await;
     assert_eq!(
         (&open["lastStableOffset"], &open["heldBack"]),
         (&json!(0), &json!(6))
@@ -228,27 +231,27 @@ async fn the_last_stable_offset_is_explained() {
         open["remedies"][1]["request"],
         "POST /api/v1/transactions/open/abort"
     );
-    let deciding = ask(1).await;
+    let deciding = get_lso(1).await;
     assert_eq!(deciding["holder"]["standing"], "deciding");
     assert_eq!(
         deciding["remedies"][0]["request"],
         "POST /api/v1/reconcile/run"
     );
-    let hostile = ask(2).await;
+    let hostile = get_lso(2).await;
     let remedy = &hostile["remedies"][1];
     assert_eq!(
         remedy["request"],
         format!("POST {}/abort", path_of_segment(HOSTILE))
     );
     assert!(!remedy["command"].as_str().unwrap().contains(HOSTILE));
-    let hanging = ask(3).await;
+    let hanging = get_lso(3).await;
     assert_eq!(hanging["holder"]["standing"], "hanging");
     assert_eq!(hanging["holder"]["next"]["action"], "nothing");
     assert_eq!(
         hanging["remedies"][0]["command"],
         "fencepost txn -b 127.0.0.1:9092 abort --topic orders --partition 3 --start-offset 0"
     );
-    let quiet = ask(4).await;
+    let quiet = get_lso(4).await;
     assert_eq!((&quiet["heldBack"], quiet.get("holder")), (&json!(0), None));
     for (path, status) in [
         ("/api/v1/topics/orders/partitions/9/lso", 404),
@@ -258,66 +261,66 @@ async fn the_last_stable_offset_is_explained() {
         ("/api/v1/topics/damaged/partitions/0/lso", 503),
         ("/api/v1/topics/offline/partitions/0/producers", 503),
     ] {
-        assert_eq!(site.get(path).await.json()["status"], status, "{path}");
+        assert_eq!(client.get(path).await.json()["status"], status, "{path}");
     }
 }
 
 #[tokio::test]
-async fn why_a_decision_is_not_carried_out_is_told_wherever_it_is_shown() {
-    let site = Site::new(Double {
+async fn completion_failure_is_shown_in_detail_list_and_lso() {
+    let client = TestClient::new(FakeBroker {
         why_stuck: Some("the offsets of group \"g\": it is damaged".into()),
-        ..Double::new()
+        ..FakeBroker::new()
     });
     let text = "Failed to complete the transaction: the offsets of group \"g\": it is damaged. \
                 Every reconcile pass retries failed writes.";
-    let one = site.get("/api/v1/transactions/prepared").await.json();
+    let one = client.get("/api/v1/transactions/prepared").await.json();
     let list = "/api/v1/transactions?id_prefix=prepared";
-    let list = site.get(list).await.json();
+    let list = client.get(list).await.json();
     let lso = "/api/v1/topics/orders/partitions/1/lso";
-    let lso = site.get(lso).await.json();
+    let lso = client.get(lso).await.json();
     for shown in [&one, &list["transactions"][0], &lso["holder"]] {
         assert_eq!(shown["next"]["action"], "write-markers", "{shown}");
         assert_eq!(shown["next"]["text"], text);
     }
     // The failure is not reported for an ongoing transaction.
-    let open = site.get("/api/v1/transactions/open").await.json();
+    let open = client.get("/api/v1/transactions/open").await.json();
     assert_eq!(open["next"]["action"], "abort-by-timeout");
 }
 
 #[tokio::test]
-async fn no_age_is_negative_where_the_clock_has_stepped_back() {
-    let double = Double::new();
+async fn age_is_zero_after_the_clock_steps_back() {
+    let broker = FakeBroker::new();
     let later = ongoing(1, "orders", 0, -5_000);
-    double.ids.lock().insert("open".into(), later);
-    let site = Site::new(double);
-    let one = site.get("/api/v1/transactions/open").await.json();
+    broker.ids.lock().insert("open".into(), later);
+    let client = TestClient::new(broker);
+    let one = client.get("/api/v1/transactions/open").await.json();
     assert_eq!(
         (&one["startMs"], &one["ageMs"]),
         (&json!(NOW + 5_000), &json!(0))
     );
     let lso = "/api/v1/topics/orders/partitions/0/lso";
-    let lso = site.get(lso).await.json();
+    let lso = client.get(lso).await.json();
     assert_eq!(lso["holder"]["ageMs"], 0);
 }
 
 /// The characters that the API percent-encodes: all but the unreserved ones.
-const PLAIN: &AsciiSet = &NON_ALPHANUMERIC
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
 
 fn path_of_segment(id: &str) -> String {
-    format!("/api/v1/transactions/{}", utf8_percent_encode(id, PLAIN))
+    format!("/api/v1/transactions/{}", utf8_percent_encode(id, RESERVED))
 }
 
 #[tokio::test]
 async fn producers_show_their_windows() {
-    let site = Site::new(Double::new());
+    let client = TestClient::new(FakeBroker::new());
     let path = "/api/v1/topics/orders/partitions/0/producers";
-    let all = site.get(path).await.json();
+    let all = client.get(path).await.json();
     assert_eq!(all["matched"], 2);
-    let one = site
+    let one = client
         .get(&format!("{path}?producer_id={}", pid(9)))
         .await
         .json();
@@ -329,21 +332,21 @@ async fn producers_show_their_windows() {
     );
     assert_eq!(producer["currentTxnStartOffset"], 3);
     assert!(producer.get("expiresMs").is_none());
-    let first = site
+    let first = client
         .get(&format!("{path}?page_size=1&open=true"))
         .await
         .json();
     let token = first["nextPageToken"].as_str().unwrap();
-    let second = site
+    let second = client
         .get(&format!("{path}?page_size=1&open=true&page_token={token}"))
         .await;
     assert_eq!(second.json()["producers"][0]["producerId"], pid(9));
 }
 
 #[tokio::test]
-async fn files_of_brokers_are_shown_and_so_is_their_damage() {
-    let site = Site::new(Double::new());
-    let fences = site.get("/api/v1/fences?producer_id=7").await.json();
+async fn shared_files_and_their_read_errors_are_listed() {
+    let client = TestClient::new(FakeBroker::new());
+    let fences = client.get("/api/v1/fences?producer_id=7").await.json();
     assert_eq!(fences["source"], "file");
     assert_eq!(
         fences["brokers"][0]["fences"],
@@ -351,21 +354,21 @@ async fn files_of_brokers_are_shown_and_so_is_their_damage() {
     );
     assert_eq!(fences["brokers"][0]["count"], 2);
     assert_eq!(fences["brokers"][1]["error"], "torn");
-    let queue = site.get("/api/v1/marker-queue?broker=1").await.json();
+    let queue = client.get("/api/v1/marker-queue?broker=1").await.json();
     let counts = (&queue["waiting"], &queue["confirmed"], &queue["notShown"]);
     assert_eq!(counts, (&json!(1), &json!(1), &json!(5)));
     assert_eq!(queue["entries"][0]["ageMs"], 3_000);
     assert_eq!(queue["entries"][1]["txnSeq"], 3);
-    let none = site.get("/api/v1/marker-queue?broker=2").await.json();
+    let none = client.get("/api/v1/marker-queue?broker=2").await.json();
     assert_eq!(none["entries"], json!([]));
-    let blocks = site.get("/api/v1/producer-ids").await.json();
+    let blocks = client.get("/api/v1/producer-ids").await.json();
     assert_eq!(blocks["brokers"][0]["nextProducerId"], pid(3_000));
 }
 
 #[tokio::test]
-async fn a_group_shows_what_is_staged() {
-    let site = Site::new(Double::new());
-    let group = site.get("/api/v1/groups/g%2F1/offsets").await.json();
+async fn group_offsets_include_staged_offsets() {
+    let client = TestClient::new(FakeBroker::new());
+    let group = client.get("/api/v1/groups/g%2F1/offsets").await.json();
     assert_eq!(group["group"], "g/1");
     let offset = &group["offsets"][0];
     assert_eq!(
@@ -380,11 +383,11 @@ async fn a_group_shows_what_is_staged() {
     assert_eq!(pending["transactionalId"], "open");
     assert_eq!(pending["offsets"][0]["offset"], 3);
     assert_eq!(
-        site.get("/api/v1/groups/none/offsets").await.json()["status"],
+        client.get("/api/v1/groups/none/offsets").await.json()["status"],
         404
     );
     assert_eq!(
-        site.get("/api/v1/groups/loading/offsets").await.json()["status"],
+        client.get("/api/v1/groups/loading/offsets").await.json()["status"],
         503
     );
 }
@@ -410,12 +413,12 @@ async fn history_shows_its_gaps() {
         line(9, 3, "Empty", "Empty", "client"),
         line(10, 3, "Empty", "Empty", "client"),
     ];
-    let site = Site::new(Double {
+    let client = TestClient::new(FakeBroker {
         lines,
-        ..Double::new()
+        ..FakeBroker::new()
     });
     let path = format!("{}/history", path_of(HOSTILE));
-    let history = site.get(&path).await.json();
+    let history = client.get(&path).await.json();
     let shown = history["transitions"].as_array().unwrap();
     let gaps: Vec<_> = shown.iter().map(|one| one["gapBefore"] == true).collect();
     assert_eq!(gaps, [1, 2, 3, 4, 6, 7, 8, 9, 10].map(|at| at == 6));
@@ -430,28 +433,28 @@ async fn history_shows_its_gaps() {
     let mut next = Some(format!("{path}?since=2&limit=2"));
     let mut pages: Vec<Vec<i64>> = Vec::new();
     while let Some(path) = next {
-        let answer = site.get(&path).await;
-        let page = answer.json();
+        let response = client.get(&path).await;
+        let page = response.json();
         let shown = page["transitions"].as_array().unwrap().iter();
         pages.push(shown.map(|one| one["atMs"].as_i64().unwrap()).collect());
-        next = answer.next();
+        next = response.next_page();
         assert_eq!(page["truncated"], next.is_some());
     }
     assert_eq!(pages, [vec![9, 10], vec![7, 8], vec![4, 6], vec![2, 3]]);
     // An existing id without history has an empty list; an unknown id gets 404.
-    let open = site.get("/api/v1/transactions/open/history").await.json();
+    let open = client.get("/api/v1/transactions/open/history").await.json();
     assert_eq!(open["transitions"], json!([]));
-    let none = site.get("/api/v1/transactions/none/history").await;
+    let none = client.get("/api/v1/transactions/none/history").await;
     assert_eq!(none.json()["status"], 404);
 }
 
 #[tokio::test]
-async fn what_ends_between_two_looks_does_not_hang() {
-    let site = Site::new(Double {
-        ends: Some("open".into()),
-        ..Double::new()
+async fn transaction_that_ends_during_the_check_is_not_hanging() {
+    let client = TestClient::new(FakeBroker {
+        commits_on_visit: Some("open".into()),
+        ..FakeBroker::new()
     });
-    let lso = site
+    let lso = client
         .get("/api/v1/topics/orders/partitions/0/lso")
         .await
         .json();
@@ -470,9 +473,9 @@ async fn what_ends_between_two_looks_does_not_hang() {
 }
 
 #[tokio::test]
-async fn what_is_still_owed_is_shown_with_its_partitions_and_groups() {
+async fn pending_markers_are_shown_with_their_partitions_and_groups() {
     let mut complete = entry(3, TxnState::CompleteCommit);
-    let owed = coordinator::machine::txn::Owed {
+    let pending = coordinator::machine::txn::PendingDecision {
         txn_seq: 1,
         producer_id: complete.pid,
         record_epoch: complete.epoch,
@@ -480,21 +483,21 @@ async fn what_is_still_owed_is_shown_with_its_partitions_and_groups() {
         commit: true,
         entries: [(
             store_adapter::ids::BrokerId(1),
-            OwedEntry {
+            PendingWork {
                 partitions: [(Arc::from("orders"), [1, 7].into())].into(),
                 groups: [Arc::from("g/1"), Arc::from("loading")].into(),
-                ..OwedEntry::default()
+                ..PendingWork::default()
             },
         )]
         .into(),
     };
     // The slot has already moved on to a new producer id.
     complete.pid = entry(8, TxnState::Empty).pid;
-    complete.owed = vec![owed];
-    let double = Double::new();
-    double.ids.lock().insert("owed".into(), complete);
-    let site = Site::new(double);
-    let one = site.get("/api/v1/transactions/owed").await.json();
+    complete.owed = vec![pending];
+    let broker = FakeBroker::new();
+    broker.ids.lock().insert("owed".into(), complete);
+    let client = TestClient::new(broker);
+    let one = client.get("/api/v1/transactions/owed").await.json();
     assert_eq!(
         (&one["state"], &one["slotState"], &one["producerId"]),
         (
@@ -503,9 +506,13 @@ async fn what_is_still_owed_is_shown_with_its_partitions_and_groups() {
             &json!(pid(3))
         )
     );
-    let on = &one["partitionStates"][0];
+    let partition_state = &one["partitionStates"][0];
     assert_eq!(
-        (&on["partition"], &on["open"], &on["holdsLastStableOffset"]),
+        (
+            &partition_state["partition"],
+            &partition_state["open"],
+            &partition_state["holdsLastStableOffset"]
+        ),
         (&json!(1), &json!(true), &json!(true))
     );
     assert_eq!(one["partitionsMissing"][0]["partition"], 7);
@@ -515,34 +522,34 @@ async fn what_is_still_owed_is_shown_with_its_partitions_and_groups() {
     assert!(staged.get("offsets").is_none() && staged["reason"].is_string());
     // The filter matches the reported producer id, not the slot's.
     let path = format!("/api/v1/transactions?producer_id={}", pid(3));
-    let list = site.get(&path).await.json();
+    let list = client.get(&path).await.json();
     assert_eq!(ids(&list), ["owed", "prepared"]);
 }
 
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "a caller")]
-async fn probes_do_not_wait_for_what_takes_long() {
+async fn slow_query_does_not_block_probes() {
     for path in [
         "/",
         "/api/v1/transactions",
         "/api/v1/topics/orders/partitions/0/lso",
     ] {
-        let double = Arc::new(Double::new());
-        let (gate, site) = (Arc::clone(&double.gate), Site::shared(&double));
+        let broker = Arc::new(FakeBroker::new());
+        let (gate, client) = (Arc::clone(&broker.gate), TestClient::shared(&broker));
         gate.close();
-        let caller = site.clone();
+        let caller = client.clone();
         let caller = tokio::spawn(async move { caller.get(path).await.status });
-        gate.waits.notified().await;
-        assert_eq!(site.get("/livez").await.status, 200);
-        assert!(!gate.gave_up.load(Ordering::SeqCst), "{path} was first");
+        gate.waiting.notified().await;
+        assert_eq!(client.get("/livez").await.status, 200);
+        assert!(!gate.timed_out.load(Ordering::SeqCst), "{path} was first");
         gate.open();
         assert_eq!(caller.await.unwrap(), 200);
     }
 }
 
 #[tokio::test]
-async fn files_have_pages() {
-    let site = Site::new(Double::new());
+async fn marker_queue_and_fences_are_paginated() {
+    let client = TestClient::new(FakeBroker::new());
     for (path, lists, count) in [
         ("/api/v1/marker-queue", "/entries", 2),
         ("/api/v1/fences", "/brokers/0/fences", 2),
@@ -550,12 +557,12 @@ async fn files_have_pages() {
         let mut next = Some(format!("{path}?page_size=1"));
         let mut seen = Vec::new();
         while let Some(path) = next {
-            let answer = site.get(&path).await;
-            let page = answer.json();
+            let response = client.get(&path).await;
+            let page = response.json();
             let list = page.pointer(lists).unwrap().as_array().unwrap();
             assert_eq!(list.len(), 1, "{page:#}");
             seen.extend(list.iter().cloned());
-            next = answer.next();
+            next = response.next_page();
         }
         seen.dedup();
         assert_eq!(seen.len(), count, "{path}");

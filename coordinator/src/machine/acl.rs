@@ -113,7 +113,7 @@ impl Acl {
     }
 
     /// Whether the ACL applies to `operation` from `host`. Only an Allow implies other operations.
-    fn decides(&self, operation: Operation, host: Option<IpAddr>) -> bool {
+    fn applies_to(&self, operation: Operation, host: Option<IpAddr>) -> bool {
         use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
         let is_implied = matches!(
             (self.operation, operation),
@@ -156,14 +156,14 @@ impl Patterns {
     }
 }
 
-fn deciding<'a>(
+fn applicable_acls<'a>(
     grants: &'a Grants,
     (principal, host): Client<'_>,
     operation: Operation,
 ) -> impl Iterator<Item = &'a Acl> + use<'a> {
     let of_client = [principal, EVERY_USER].map(|principal| grants.get(principal));
     let acls = of_client.into_iter().flatten().flatten();
-    acls.filter(move |acl| acl.decides(operation, host))
+    acls.filter(move |acl| acl.applies_to(operation, host))
 }
 
 /// ACLs, indexed so that a lookup does not scan them all.
@@ -206,7 +206,7 @@ impl Acls {
         let mut decision = None;
         for grants in self.0.get(&resource)?.covering(name) {
             let is_allowed = decision.get_or_insert(false);
-            for acl in deciding(grants, client, operation) {
+            for acl in applicable_acls(grants, client, operation) {
                 if acl.permission == Permission::Deny {
                     return Some(false);
                 }
@@ -219,7 +219,7 @@ impl Acls {
     /// Whether an ACL allows the operation on some resource of a type, and none denies it there.
     pub fn allow_some(&self, client: Client<'_>, operation: Operation, resource: Resource) -> bool {
         let grants = self.0.get(&resource).into_iter().flat_map(Patterns::all);
-        let mut acls = grants.flat_map(|grants| deciding(grants, client, operation));
+        let mut acls = grants.flat_map(|grants| applicable_acls(grants, client, operation));
         acls.any(|acl| {
             // A name that this ACL covers, and no narrower one.
             let name = match (acl.pattern, &*acl.name) {
@@ -243,13 +243,13 @@ mod tests {
     const NAMES: &[&str] = &["*", "f", "fo", "foo", "fooa", "foobar", "g", "é"];
 
     fn acl() -> impl Strategy<Value = Acl> {
-        let who = (
+        let client = (
             select(&["User:a", "User:b", "User:*"][..]),
             select(&["*", "::1", "10.0.0.1"][..]),
         );
-        let what = (select(&[2_i8, 3, 4, 8][..]), 2..=3_i8);
-        ((2..=3_i8, select(NAMES), 3..=4_i8), who, what)
-            .prop_map(|(resource, who, what)| Acl::new(resource, who, what).unwrap())
+        let access = (select(&[2_i8, 3, 4, 8][..]), 2..=3_i8);
+        ((2..=3_i8, select(NAMES), 3..=4_i8), client, access)
+            .prop_map(|(resource, client, access)| Acl::new(resource, client, access).unwrap())
     }
 
     /// Evaluates the ACLs by a linear scan, for `User:a` on 10.0.0.1.
@@ -281,7 +281,7 @@ mod tests {
         })]
 
         #[test]
-        fn the_index_agrees_with_a_scan(acls in proptest::collection::vec(acl(), 0..16)) {
+        fn indexed_lookup_matches_linear_scan(acls in proptest::collection::vec(acl(), 0..16)) {
             let index: Acls = acls.iter().cloned().collect();
             let client = ("User:a", "::ffff:10.0.0.1".parse().ok());
             let longer = NAMES.iter().map(|name| format!("{name}~"));

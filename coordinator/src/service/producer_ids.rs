@@ -23,7 +23,7 @@ use crate::machine::producer::id_block::{IdBlock, IdBlockError, IdBlocks};
 /// Longest wait for a reservation. The reservation continues after this timeout.
 pub const WAIT_MAX: Duration = Duration::from_secs(5);
 /// A caller gives up after other callers have used up this many blocks while it waited.
-const ROUNDS_MAX: usize = 64;
+const WAITS_MAX: usize = 64;
 
 /// Why the block file could not be read or replaced.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -66,7 +66,7 @@ pub enum ProducerIdError {
 
 /// The outcome of the last reservation.
 #[derive(Debug, Clone, Default)]
-struct Round {
+struct Reservation {
     number: u64,
     failed: Option<ProducerIdError>,
 }
@@ -74,7 +74,7 @@ struct Round {
 #[derive(Debug, Default)]
 struct State {
     blocks: IdBlocks,
-    /// A reservation is in flight. Its outcome will be published as the next `Round`.
+    /// A reservation is in flight. Its outcome will be published as the next `Reservation`.
     reserving: bool,
 }
 
@@ -83,16 +83,16 @@ struct State {
 pub struct ProducerIds {
     env: Env,
     state: Arc<Mutex<State>>,
-    ask: mpsc::Sender<()>,
-    rounds: watch::Receiver<Round>,
+    trigger: mpsc::Sender<()>,
+    reservations: watch::Receiver<Reservation>,
 }
 
 impl ProducerIds {
     /// Starts the allocator of `broker`. The file is first read when an ID is requested.
     pub fn start(env: &Env, broker: BrokerId, file: Arc<dyn BlockFile>) -> Self {
         let state = Arc::new(Mutex::new(State::default()));
-        let (ask, asked) = mpsc::channel(1);
-        let (publish, rounds) = watch::channel(Round::default());
+        let (trigger, triggers) = mpsc::channel(1);
+        let (publish, reservations) = watch::channel(Reservation::default());
         let worker = Worker {
             broker,
             file,
@@ -102,13 +102,13 @@ impl ProducerIds {
         };
         let detached = env
             .runtime
-            .spawn_io("producer-ids", Box::pin(worker.run(asked)));
+            .spawn_io("producer-ids", Box::pin(worker.run(triggers)));
         drop(detached);
         Self {
             env: env.clone(),
             state,
-            ask,
-            rounds,
+            trigger,
+            reservations,
         }
     }
 
@@ -117,25 +117,27 @@ impl ProducerIds {
         if let Some(id) = self.take()? {
             return Ok(id);
         }
-        let late = self.env.clock.sleep(WAIT_MAX);
+        let timeout = self.env.clock.sleep(WAIT_MAX);
         tokio::select! {
             biased;
             id = self.take_or_wait() => id,
-            () = late => Err(ProducerIdError::NotReady),
+            () = timeout => Err(ProducerIdError::NotReady),
         }
     }
 
     async fn take_or_wait(&self) -> Result<ProducerId, ProducerIdError> {
-        let mut rounds = self.rounds.clone();
-        for _ in 0..ROUNDS_MAX {
+        let mut reservations = self.reservations.clone();
+        for _ in 0..WAITS_MAX {
             // Read this before `take`, so that a reservation that ends in between is not missed.
-            let seen = rounds.borrow_and_update().number;
+            let seen = reservations.borrow_and_update().number;
             if let Some(id) = self.take()? {
                 return Ok(id);
             }
-            let round = rounds.wait_for(|round| round.number > seen).await;
-            let round = round.map_err(|_| ProducerIdError::Stopped)?.clone();
-            if let Some(error) = round.failed {
+            let reservation = reservations
+                .wait_for(|reservation| reservation.number > seen)
+                .await;
+            let reservation = reservation.map_err(|_| ProducerIdError::Stopped)?.clone();
+            if let Some(error) = reservation.failed {
                 return Err(error);
             }
         }
@@ -147,7 +149,7 @@ impl ProducerIds {
         let mut state = self.state.lock();
         let id = state.blocks.take();
         if !state.reserving && state.blocks.wants_block() {
-            match self.ask.try_send(()) {
+            match self.trigger.try_send(()) {
                 // A full channel means that a reservation is already requested.
                 Ok(()) | Err(mpsc::error::TrySendError::Full(())) => state.reserving = true,
                 Err(mpsc::error::TrySendError::Closed(())) if id.is_none() => {
@@ -168,12 +170,12 @@ struct Worker {
     state: Arc<Mutex<State>>,
     /// The value in the file; `None` before the first read and after a failure.
     next_block: Option<i64>,
-    publish: watch::Sender<Round>,
+    publish: watch::Sender<Reservation>,
 }
 
 impl Worker {
-    async fn run(mut self, mut asked: mpsc::Receiver<()>) {
-        while asked.recv().await.is_some() {
+    async fn run(mut self, mut triggers: mpsc::Receiver<()>) {
+        while triggers.recv().await.is_some() {
             let outcome = self.reserve().await;
             if let Err(error) = &outcome {
                 tracing::warn!(
@@ -186,20 +188,25 @@ impl Worker {
                 Ok(block) => (block, None),
                 Err(error) => (None, Some(error)),
             };
-            self.end_round(block, failed, false);
+            self.finish_reservation(block, failed, false);
         }
     }
 
     /// Publishes the outcome under the lock, so a caller that sees `reserving` false sees it too.
-    fn end_round(&self, block: Option<IdBlock>, failed: Option<ProducerIdError>, reserving: bool) {
+    fn finish_reservation(
+        &self,
+        block: Option<IdBlock>,
+        failed: Option<ProducerIdError>,
+        reserving: bool,
+    ) {
         let mut state = self.state.lock();
         state.reserving = reserving;
         if let Some(block) = block {
             state.blocks.add(block);
         }
-        self.publish.send_modify(|round| {
-            round.number += 1;
-            round.failed = failed;
+        self.publish.send_modify(|reservation| {
+            reservation.number += 1;
+            reservation.failed = failed;
         });
     }
 
@@ -210,15 +217,15 @@ impl Worker {
             Some(next_block) => next_block,
             None => self.file.read().await?,
         };
-        let (block, behind) = IdBlock::reserve(self.broker, next_block)?;
+        let (block, block_end) = IdBlock::reserve(self.broker, next_block)?;
         let block = if planted(Fault::BlockBeforeDurable) {
-            self.end_round(Some(block), None, true);
+            self.finish_reservation(Some(block), None, true);
             None
         } else {
             Some(block)
         };
-        self.file.reserve(behind).await?;
-        self.next_block = Some(behind);
+        self.file.reserve(block_end).await?;
+        self.next_block = Some(block_end);
         Ok(block)
     }
 }

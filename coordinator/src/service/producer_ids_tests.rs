@@ -9,14 +9,14 @@ use super::*;
 /// `(0 + 1) * 2^40`.
 const FIRST: i64 = 1_099_511_627_776;
 
-/// A runtime, clock and random source. Sleeps end immediately if `late`, and otherwise never.
+/// A runtime, clock and random source. Sleeps end immediately if `times_out`, and otherwise never.
 #[derive(Debug)]
-struct Inline {
+struct TestEnv {
     handle: tokio::runtime::Handle,
-    late: bool,
+    times_out: bool,
 }
 
-impl Runtime for Inline {
+impl Runtime for TestEnv {
     fn spawn(&self, _name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         let join = self.handle.spawn(task);
         Box::pin(async move { join.await.unwrap() })
@@ -26,7 +26,7 @@ impl Runtime for Inline {
     }
 }
 
-impl Clock for Inline {
+impl Clock for TestEnv {
     fn wall_ms(&self) -> i64 {
         0
     }
@@ -34,7 +34,7 @@ impl Clock for Inline {
         Duration::ZERO
     }
     fn sleep(&self, _duration: Duration) -> BoxFuture<'static, ()> {
-        if self.late {
+        if self.times_out {
             Box::pin(std::future::ready(()))
         } else {
             Box::pin(std::future::pending())
@@ -42,29 +42,29 @@ impl Clock for Inline {
     }
 }
 
-impl Random for Inline {
+impl Random for TestEnv {
     fn next_u64(&self) -> u64 {
         0
     }
 }
 
-fn env(late: bool) -> Env {
-    let inline = Arc::new(Inline {
+fn env(times_out: bool) -> Env {
+    let test_env = Arc::new(TestEnv {
         handle: tokio::runtime::Handle::current(),
-        late,
+        times_out,
     });
     Env {
-        clock: inline.clone(),
-        runtime: inline.clone(),
-        random: inline,
+        clock: test_env.clone(),
+        runtime: test_env.clone(),
+        random: test_env,
     }
 }
 
 /// Whether the write of the failing step reaches the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Leaves {
-    Nothing,
-    Everything,
+enum FailedWrite {
+    NotApplied,
+    Applied,
 }
 
 #[derive(Debug)]
@@ -73,7 +73,7 @@ struct Disk {
     steps: usize,
     reserves: usize,
     /// The first step that fails, and its effect. All later steps fail too, unless `once` is set.
-    fails_at: Option<(usize, Leaves)>,
+    fails_at: Option<(usize, FailedWrite)>,
     /// Only the step in `fails_at` fails.
     once: bool,
 }
@@ -101,7 +101,7 @@ impl TestFile {
         })
     }
 
-    fn fail_at(&self, fails_at: Option<(usize, Leaves)>, once: bool) {
+    fn fail_at(&self, fails_at: Option<(usize, FailedWrite)>, once: bool) {
         let mut disk = self.disk.lock();
         disk.steps = 0;
         disk.fails_at = fails_at;
@@ -113,13 +113,13 @@ impl TestFile {
         let step = disk.steps;
         disk.steps += 1;
         let failed = match disk.fails_at {
-            Some((at, leaves)) if at == step => Some(leaves),
-            Some((at, _)) if at < step && !disk.once => Some(Leaves::Nothing),
+            Some((at, failed_write)) if at == step => Some(failed_write),
+            Some((at, _)) if at < step && !disk.once => Some(FailedWrite::NotApplied),
             _ => None,
         };
         if let Some(next_block) = next_block {
             disk.reserves += 1;
-            if failed != Some(Leaves::Nothing) {
+            if failed != Some(FailedWrite::NotApplied) {
                 disk.durable = next_block;
             }
         }
@@ -156,7 +156,7 @@ fn start(file: &Arc<TestFile>) -> ProducerIds {
 }
 
 #[tokio::test]
-async fn ids_begin_at_the_first_local_value_that_is_not_reserved() {
+async fn ids_start_at_first_unreserved_value() {
     let file = TestFile::new(3000, 10);
     let ids = start(&file);
     assert_eq!(ids.next_id().await, Ok(ProducerId(FIRST + 3000)));
@@ -167,7 +167,7 @@ async fn ids_begin_at_the_first_local_value_that_is_not_reserved() {
 }
 
 #[tokio::test]
-async fn nothing_is_written_before_an_id_is_asked_for() {
+async fn file_is_not_accessed_before_first_request() {
     let file = TestFile::new(0, 1);
     let ids = start(&file);
     tokio::task::yield_now().await;
@@ -197,7 +197,7 @@ async fn concurrent_callers_share_one_reservation() {
 }
 
 #[tokio::test]
-async fn more_callers_than_a_block_has_ids_all_get_one() {
+async fn all_callers_get_an_id_when_they_outnumber_a_block() {
     let file = TestFile::new(0, 10);
     let ids = Arc::new(start(&file));
     let mut callers = JoinSet::new();
@@ -211,7 +211,7 @@ async fn more_callers_than_a_block_has_ids_all_get_one() {
 }
 
 #[tokio::test]
-async fn the_next_block_is_fetched_at_ninety_percent_and_blocks_nobody() {
+async fn next_block_is_reserved_in_background_at_ninety_percent() {
     let file = TestFile::new(0, 1);
     let ids = start(&file);
     for local in 0..899 {
@@ -239,15 +239,15 @@ async fn the_next_block_is_fetched_at_ninety_percent_and_blocks_nobody() {
 }
 
 #[tokio::test]
-async fn a_failed_file_is_an_error_and_the_next_try_goes_on() {
+async fn file_error_is_returned_and_retry_succeeds() {
     for step in [0, 1] {
-        for leaves in [Leaves::Nothing, Leaves::Everything] {
+        for failed_write in [FailedWrite::NotApplied, FailedWrite::Applied] {
             let file = TestFile::new(0, 10);
-            file.fail_at(Some((step, leaves)), true);
+            file.fail_at(Some((step, failed_write)), true);
             let ids = start(&file);
             let failed = BlockFileError::Unavailable(format!("step {step}"));
             assert_eq!(ids.next_id().await, Err(ProducerIdError::File(failed)));
-            let skipped = if step == 1 && leaves == Leaves::Everything {
+            let skipped = if step == 1 && failed_write == FailedWrite::Applied {
                 1000
             } else {
                 0
@@ -258,11 +258,11 @@ async fn a_failed_file_is_an_error_and_the_next_try_goes_on() {
 }
 
 #[tokio::test]
-async fn a_failed_prefetch_costs_no_id_that_is_there() {
+async fn failed_prefetch_does_not_affect_current_block() {
     let file = TestFile::new(0, 1000);
     let ids = start(&file);
     ids.next_id().await.unwrap();
-    file.fail_at(Some((0, Leaves::Nothing)), false);
+    file.fail_at(Some((0, FailedWrite::NotApplied)), false);
     for local in 1..1000 {
         assert_eq!(ids.next_id().await, Ok(ProducerId(FIRST + local)));
         tokio::task::yield_now().await;
@@ -273,7 +273,7 @@ async fn a_failed_prefetch_costs_no_id_that_is_there() {
 }
 
 #[tokio::test]
-async fn a_stalled_file_is_waited_for_only_so_long() {
+async fn wait_for_stalled_reservation_times_out() {
     let file = TestFile::new(0, 0);
     let ids = ProducerIds::start(&env(true), BrokerId(0), file.clone());
     assert_eq!(ids.next_id().await, Err(ProducerIdError::NotReady));
@@ -284,16 +284,16 @@ async fn a_stalled_file_is_waited_for_only_so_long() {
         .await
         .unwrap();
     file.permits.add_permits(1);
-    ids.rounds
+    ids.reservations
         .clone()
-        .wait_for(|round| round.number == 1)
+        .wait_for(|reservation| reservation.number == 1)
         .await
         .unwrap();
     assert_eq!(ids.next_id().await, Ok(ProducerId(FIRST)));
 }
 
 #[tokio::test]
-async fn used_up_ids_and_a_stopped_service_say_so() {
+async fn exhausted_ids_and_stopped_service_return_errors() {
     let file = TestFile::new((1 << 40) - 999, 10);
     let ids = start(&file);
     let exhausted = IdBlockError::Exhausted((1 << 40) - 999);
@@ -302,17 +302,17 @@ async fn used_up_ids_and_a_stopped_service_say_so() {
         Err(ProducerIdError::Exhausted(exhausted))
     );
     assert_eq!(file.reserves(), 0);
-    let (ask, asked) = mpsc::channel(1);
-    drop(asked);
+    let (trigger, triggers) = mpsc::channel(1);
+    drop(triggers);
     let stopped = ProducerIds {
-        ask,
+        trigger,
         ..start(&file)
     };
     assert_eq!(stopped.next_id().await, Err(ProducerIdError::Stopped));
 }
 
 /// Takes up to 1950 IDs from a new allocator. Returns whether each was durable when allocated.
-async fn live(file: &Arc<TestFile>, seen: &mut BTreeSet<ProducerId>) -> bool {
+async fn allocate_until_crash(file: &Arc<TestFile>, seen: &mut BTreeSet<ProducerId>) -> bool {
     let ids = start(file);
     let mut durable = true;
     for _ in 0..1950 {
@@ -324,16 +324,23 @@ async fn live(file: &Arc<TestFile>, seen: &mut BTreeSet<ProducerId>) -> bool {
 }
 
 #[tokio::test]
-async fn no_crash_makes_an_id_come_twice() {
+async fn crash_never_causes_id_reuse() {
     // Allocating 1950 IDs takes one read and three reservations.
     for first in 0..5 {
         for second in 0..5 {
-            for leaves in [Leaves::Nothing, Leaves::Everything] {
+            for failed_write in [FailedWrite::NotApplied, FailedWrite::Applied] {
                 let file = TestFile::new(0, 1000);
                 let mut seen = BTreeSet::new();
-                for fails_at in [Some((first, leaves)), Some((second, leaves)), None] {
+                for fails_at in [
+                    Some((first, failed_write)),
+                    Some((second, failed_write)),
+                    None,
+                ] {
                     file.fail_at(fails_at, false);
-                    assert!(live(&file, &mut seen).await, "{first} {second} {leaves:?}");
+                    assert!(
+                        allocate_until_crash(&file, &mut seen).await,
+                        "{first} {second} {failed_write:?}"
+                    );
                 }
                 assert!(seen.len() >= 1950);
             }
@@ -366,7 +373,7 @@ async fn threads_never_share_an_id() {
 
 #[cfg(feature = "planted-faults")]
 #[tokio::test]
-async fn the_planted_fault_hands_out_what_is_not_durable() {
+async fn planted_fault_allocates_id_before_block_is_durable() {
     store_adapter::fault::plant(Some(Fault::BlockBeforeDurable));
     let file = TestFile::new(0, 0);
     let id = start(&file).next_id().await;

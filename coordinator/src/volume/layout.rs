@@ -1,9 +1,9 @@
-//! Every volume path that this crate reads or writes. [`Place::path`] formats a path, and
-//! [`Place::parse`] parses one.
+//! Every volume path that this crate reads or writes. [`StateFile::path`] formats a path, and
+//! [`StateFile::parse`] parses one.
 //!
 //! A topic's directory has the topic's name. Legal names contain only `[a-zA-Z0-9._-]`, so they
 //! need no escaping. A name that this layout reserves, or that differs only in case from another
-//! topic's, gets a suffix such as `+1`. The topics in [`Place`] are these directory names.
+//! topic's, gets a suffix such as `+1`. The topics in [`StateFile`] are these directory names.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use store_adapter::ids::{BrokerId, OwnerEpoch, ProducerEpoch, ProducerId, ShardId};
@@ -12,6 +12,10 @@ use store_adapter::volume::owned::fnv1a128;
 use uuid::Uuid;
 
 use crate::slot_hash::fnv1a32;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{StateFile as Place, disk_reserve_path as held_room};
 
 /// The cluster directory below the volume's root.
 pub const CLUSTER_DIR: &str = "__cluster";
@@ -50,7 +54,7 @@ const NAME_LEN_MAX: usize = 255;
 
 /// Identifies one file on the volume.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum StateFile {
     /// The cluster's ID, features and dynamic broker configs.
     Cluster,
     /// The assignment of partitions, slots and shards to brokers.
@@ -88,7 +92,7 @@ pub enum Place {
     TxnIndex(String, u32),
 }
 
-impl Place {
+impl StateFile {
     /// The file's path.
     pub fn path(&self) -> VolumePath {
         let below = |dir: &str, name: String| cluster_dir().join(dir).join(&name);
@@ -127,12 +131,12 @@ impl Place {
             [CLUSTER_DIR, "assignment.json"] => Some(Self::Assignment),
             [CLUSTER_DIR, BROKERS_DIR, name] => broker_of(name).map(Self::Broker),
             [CLUSTER_DIR, PRODUCER_IDS_DIR, name] => broker_of(name).map(Self::ProducerIds),
-            [CLUSTER_DIR, DELETED_DIR, name] => deleted_of(name).map(Self::TopicDeleted),
+            [CLUSTER_DIR, DELETED_DIR, name] => parse_tombstone_name(name).map(Self::TopicDeleted),
             [CLUSTER_DIR, OFFSETS_DIR, name] => match offsets_group(name)? {
                 OffsetsName::Group(group) => Some(Self::GroupOffsets(group)),
                 OffsetsName::Hashed(_) => None,
             },
-            [CLUSTER_DIR, dir, ..] if TXN_DIRS.contains(dir) => txn_place(&parts[1..]),
+            [CLUSTER_DIR, dir, ..] if TXN_DIRS.contains(dir) => parse_txn_path(&parts[1..]),
             [CLUSTER_DIR | STORE_DIR, ..] => None,
             [topic, ".config.json"] => Some(Self::TopicConfig((*topic).to_owned())),
             [topic, ".topic-id.json"] => Some(Self::TopicId((*topic).to_owned())),
@@ -156,17 +160,17 @@ const JSONL: &str = ".jsonl";
 const TXN_DIRS: [&str; 4] = [TXN_DIR, FENCES_DIR, QUEUE_DIR, HISTORY_DIR];
 
 /// Parses a path in a transaction directory, relative to the cluster directory. Accepts only the
-/// exact spelling that [`Place::path`] produces.
-fn txn_place(parts: &[&str]) -> Option<Place> {
-    let place = match *parts {
+/// exact spelling that [`StateFile::path`] produces.
+fn parse_txn_path(parts: &[&str]) -> Option<StateFile> {
+    let file = match *parts {
         [TXN_DIR, name] => {
             let slot = name.strip_prefix("slot-")?;
             match slot.strip_suffix(PREVIOUS) {
-                Some(slot) => Place::TxnSlotPrevious(slot.parse().ok()?),
-                None => Place::TxnSlot(slot.strip_suffix(JSON)?.parse().ok()?),
+                Some(slot) => StateFile::TxnSlotPrevious(slot.parse().ok()?),
+                None => StateFile::TxnSlot(slot.strip_suffix(JSON)?.parse().ok()?),
             }
         }
-        [FENCES_DIR, name] => Place::ProducerFences(broker_of(name.strip_prefix("from-")?)?),
+        [FENCES_DIR, name] => StateFile::ProducerFences(broker_of(name.strip_prefix("from-")?)?),
         [QUEUE_DIR, to, name] => {
             let to = BrokerId::from_name(to.strip_prefix("to-")?)?;
             let (producer, done) = match name.strip_suffix(DONE) {
@@ -180,23 +184,23 @@ fn txn_place(parts: &[&str]) -> Option<Place> {
             let pid = ProducerId(pid.parse().ok()?);
             let epoch = ProducerEpoch(epoch.parse().ok().filter(|epoch| *epoch >= 0)?);
             match done {
-                Some(txn_seq) => Place::MarkerDone(to, pid, epoch, txn_seq),
-                None => Place::MarkerQueue(to, pid, epoch),
+                Some(txn_seq) => StateFile::MarkerDone(to, pid, epoch, txn_seq),
+                None => StateFile::MarkerQueue(to, pid, epoch),
             }
         }
         [HISTORY_DIR, slot, name] => {
             let slot = slot.strip_prefix("slot-")?.parse().ok()?;
             let (epoch, seq) = name.strip_suffix(JSONL)?.rsplit_once('-')?;
-            Place::TxnHistory(slot, epoch.parse().ok()?, seq.parse().ok()?)
+            StateFile::TxnHistory(slot, epoch.parse().ok()?, seq.parse().ok()?)
         }
         _ => return None,
     };
-    let written = place.path();
+    let written = file.path();
     let name = written
         .as_str()
         .strip_prefix(CLUSTER_DIR)?
         .strip_prefix('/')?;
-    (name == parts.join("/")).then_some(place)
+    (name == parts.join("/")).then_some(file)
 }
 
 /// The directory of the transaction slot files.
@@ -359,7 +363,7 @@ pub fn quarantine_name(path: &VolumePath, content_hash: u64) -> String {
 }
 
 /// A broker's disk reserve file, which keeps enough space to delete data on a full volume.
-pub fn held_room(broker: BrokerId) -> VolumePath {
+pub fn disk_reserve_path(broker: BrokerId) -> VolumePath {
     cluster_dir().join(&format!("room-{}", broker.name()))
 }
 
@@ -420,7 +424,7 @@ fn broker_of(name: &str) -> Option<BrokerId> {
 }
 
 /// Parses the file name of a topic tombstone.
-fn deleted_of(name: &str) -> Option<Uuid> {
+fn parse_tombstone_name(name: &str) -> Option<Uuid> {
     let id = Uuid::try_parse(name.strip_suffix(JSON)?).ok()?;
     (id.to_string() + JSON == name).then_some(id)
 }
@@ -430,70 +434,73 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_place_reads_back() {
+    fn every_path_round_trips() {
         let id = Uuid::from_u128(0x1234_5678_9abc_4def_8123_4567_89ab_cdef);
-        let places = [
-            (Place::Cluster, "__cluster/cluster.json"),
-            (Place::Assignment, "__cluster/assignment.json"),
-            (Place::Broker(BrokerId(7)), "__cluster/brokers/kaas-7.json"),
+        let files = [
+            (StateFile::Cluster, "__cluster/cluster.json"),
+            (StateFile::Assignment, "__cluster/assignment.json"),
             (
-                Place::ProducerIds(BrokerId(0)),
+                StateFile::Broker(BrokerId(7)),
+                "__cluster/brokers/kaas-7.json",
+            ),
+            (
+                StateFile::ProducerIds(BrokerId(0)),
                 "__cluster/producer_ids/kaas-0.json",
             ),
             (
-                Place::TopicDeleted(id),
+                StateFile::TopicDeleted(id),
                 "__cluster/topics_deleted/12345678-9abc-4def-8123-456789abcdef.json",
             ),
             (
-                Place::GroupOffsets("my group/1".into()),
+                StateFile::GroupOffsets("my group/1".into()),
                 "__cluster/__consumer_offsets/my%20group%2F1.json",
             ),
             (
-                Place::GroupOffsets("t-1-0a".into()),
+                StateFile::GroupOffsets("t-1-0a".into()),
                 "__cluster/__consumer_offsets/%74-1-0a.json",
             ),
             (
-                Place::GroupOffsets(String::new()),
+                StateFile::GroupOffsets(String::new()),
                 "__cluster/__consumer_offsets/.json",
             ),
-            (Place::TxnSlot(49), "__cluster/txn_state/slot-49.json"),
+            (StateFile::TxnSlot(49), "__cluster/txn_state/slot-49.json"),
             (
-                Place::TxnSlotPrevious(0),
+                StateFile::TxnSlotPrevious(0),
                 "__cluster/txn_state/slot-0.prev.json",
             ),
             (
-                Place::ProducerFences(BrokerId(2)),
+                StateFile::ProducerFences(BrokerId(2)),
                 "__cluster/producer_fences/from-kaas-2.json",
             ),
             (
-                Place::MarkerQueue(BrokerId(1), ProducerId(7), ProducerEpoch(3)),
+                StateFile::MarkerQueue(BrokerId(1), ProducerId(7), ProducerEpoch(3)),
                 "__cluster/marker_queue/to-kaas-1/7-3.json",
             ),
             (
-                Place::MarkerDone(BrokerId(1), ProducerId(7), ProducerEpoch(3), 12),
+                StateFile::MarkerDone(BrokerId(1), ProducerId(7), ProducerEpoch(3), 12),
                 "__cluster/marker_queue/to-kaas-1/7-3.12.done",
             ),
             (
-                Place::TxnHistory(4, "2.9".parse().unwrap(), 6),
+                StateFile::TxnHistory(4, "2.9".parse().unwrap(), 6),
                 "__cluster/txn_history/slot-4/2.9-6.jsonl",
             ),
-            (Place::TopicConfig("a.b".into()), "a.b/.config.json"),
-            (Place::TopicId("a_b".into()), "a_b/.topic-id.json"),
-            (Place::Manifest("t".into(), 12), "t/12/manifest.json"),
+            (StateFile::TopicConfig("a.b".into()), "a.b/.config.json"),
+            (StateFile::TopicId("a_b".into()), "a_b/.topic-id.json"),
+            (StateFile::Manifest("t".into(), 12), "t/12/manifest.json"),
             (
-                Place::ProducerState("t".into(), 0),
+                StateFile::ProducerState("t".into(), 0),
                 "t/0/producer-state.snapshot",
             ),
-            (Place::TxnIndex("t".into(), 3), "t/3/txn-index.snapshot"),
+            (StateFile::TxnIndex("t".into(), 3), "t/3/txn-index.snapshot"),
         ];
-        for (place, text) in places {
-            assert_eq!(place.path().as_str(), text);
-            assert_eq!(Place::parse(&place.path()), Some(place));
+        for (file, text) in files {
+            assert_eq!(file.path().as_str(), text);
+            assert_eq!(StateFile::parse(&file.path()), Some(file));
         }
     }
 
     #[test]
-    fn names_that_are_not_ours_are_not_read() {
+    fn unknown_paths_are_not_parsed() {
         let path = |text: &str| {
             text.split('/')
                 .fold(VolumePath::root(), |dir, name| dir.join(name))
@@ -519,26 +526,26 @@ mod tests {
             "__cluster/txn_history/slot-1/2.9-x.jsonl",
             "__store/0/manifest.json",
         ] {
-            assert_eq!(Place::parse(&path(text)), None, "{text}");
+            assert_eq!(StateFile::parse(&path(text)), None, "{text}");
         }
     }
 
     #[test]
-    fn long_groups_are_hashed_and_told_apart() {
+    fn long_group_ids_get_distinct_hashed_names() {
         let long = |last: char| offsets_name(&format!("{}{last}", "\u{e9}".repeat(300)), 0);
         assert_eq!(long('a').len(), 200);
         assert_ne!(long('a'), long('b'));
         let group = format!("{}a", "\u{e9}".repeat(300));
         let slot = OffsetsName::Hashed(fnv1a32(group.as_bytes()));
         assert_eq!(offsets_group(&long('a')), Some(slot));
-        let further = offsets_name("g", 1);
+        let alternative = offsets_name("g", 1);
         assert_eq!(
-            further,
-            format!("g~{:08x}", fnv1a32(b"g")) + &further[10..42] + ".json"
+            alternative,
+            format!("g~{:08x}", fnv1a32(b"g")) + &alternative[10..42] + ".json"
         );
-        assert_ne!(further, offsets_name("g", 2));
+        assert_ne!(alternative, offsets_name("g", 2));
         let slot = OffsetsName::Hashed(fnv1a32(b"g"));
-        assert_eq!(offsets_group(&further), Some(slot));
+        assert_eq!(offsets_group(&alternative), Some(slot));
         for name in [
             "a b.json",
             "%61.json",
@@ -552,7 +559,7 @@ mod tests {
     }
 
     #[test]
-    fn quarantine_names_fit_a_file_name_and_tell_paths_apart() {
+    fn quarantine_names_are_distinct_and_within_length_limit() {
         let long = topic_dir(&"x".repeat(249)).join(".topic-id.json");
         assert_eq!(quarantine_name(&long, 1).len(), 255);
         let one = quarantine_name(&topic_dir("a").join("b"), 0xff);

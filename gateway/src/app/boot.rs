@@ -33,7 +33,7 @@ use crate::broker::link::Link;
 use crate::broker::txns::activity::TimedSlots;
 use crate::broker::txns::history::History;
 use crate::broker::txns::hold::Holds;
-use crate::broker::txns::{self, NodeHomes, QueuePasses, start_passes};
+use crate::broker::txns::{self, NodeOwnerLookup, QueuePasses, start_passes};
 use crate::broker::{
     Advertised, Broker, BrokerConfig, BrokerParts, NoPeers, NodeCatalogue, NodeSnapshots, Peers,
     report_opened,
@@ -42,8 +42,12 @@ pub use crate::config::StoreKind;
 use crate::config::groups;
 use crate::protocol::features::{TRANSACTION_VERSION, transaction_version};
 
+// Released names.
+#[doc(hidden)]
+pub use self::BootDeps as Outside;
+
 /// How long shutdown waits for each flush of transaction slots or history.
-pub(super) const FLUSH_FOR: Duration = Duration::from_secs(2);
+pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A listener as clients see it.
 #[derive(Debug, Clone)]
@@ -87,7 +91,7 @@ pub struct BootConfig {
 
 /// The broker's external dependencies.
 #[derive(Debug, Clone)]
-pub struct Outside {
+pub struct BootDeps {
     /// The shared directory tree.
     pub volume: Arc<dyn Volume>,
     /// This host and process.
@@ -100,7 +104,7 @@ pub struct Outside {
     pub peers: Arc<dyn Peers>,
 }
 
-impl Outside {
+impl BootDeps {
     /// Uses the real host, with shared files on `volume` and local files in `index_dir`.
     pub fn real(env: &Env, volume: Arc<dyn Volume>, index_dir: &Path) -> Self {
         Self {
@@ -157,8 +161,8 @@ impl Running {
     ///
     /// # Errors
     /// See [`BootError`].
-    pub async fn start(env: Env, outside: Outside, config: BootConfig) -> Result<Self, BootError> {
-        Self::join(env, outside, config, None, None).await
+    pub async fn start(env: Env, deps: BootDeps, config: BootConfig) -> Result<Self, BootError> {
+        Self::join(env, deps, config, None, None).await
     }
 
     /// Starts a broker on a store whose shards are not open yet.
@@ -167,30 +171,30 @@ impl Running {
     /// See [`BootError`].
     pub async fn start_on(
         env: Env,
-        outside: Outside,
+        deps: BootDeps,
         config: BootConfig,
         store: Arc<dyn LogStore>,
     ) -> Result<Self, BootError> {
-        Self::join(env, outside, config, None, Some(store)).await
+        Self::join(env, deps, config, None, Some(store)).await
     }
 
     /// Starts a broker. With `sharing` it joins the brokers that run on the volume, and
-    /// [`Outside::peers`] is not used. Without a `store`, the configured one is used.
+    /// [`BootDeps::peers`] is not used. Without a `store`, the configured one is used.
     ///
     /// # Errors
     /// See [`BootError`].
     pub async fn join(
         env: Env,
-        outside: Outside,
+        deps: BootDeps,
         mut config: BootConfig,
         sharing: Option<Sharing>,
         store: Option<Arc<dyn LogStore>>,
     ) -> Result<Self, BootError> {
-        let (mut index, peers) = (Arc::clone(&outside.index), Arc::clone(&outside.peers));
+        let (mut index, peers) = (Arc::clone(&deps.index), Arc::clone(&deps.peers));
         let membership = sharing.as_ref().map(|sharing| sharing.membership.clone());
         // Start the node first: it rejects a duplicate process, whereas the index would wait for
         // it.
-        let node = start_node(&env, outside, &config, membership).await?;
+        let node = start_node(&env, deps, &config, membership).await?;
         if let Some(sharing) = sharing.as_ref().filter(|_| node.is_shared()) {
             index = sharing.index.clone().unwrap_or(index);
             let own = config.journal_segment_bytes;
@@ -310,11 +314,11 @@ impl Running {
         if let Err(error) = self.node.drain().await {
             tracing::warn!(%error, "failed to mark this broker as draining");
         }
-        self.broker.txns().flushed(FLUSH_FOR).await;
+        self.broker.txns().flushed(FLUSH_TIMEOUT).await;
         tokio::select! {
             biased;
             () = self.history.flushed() => {}
-            () = self.broker.env().clock.sleep(FLUSH_FOR) => {}
+            () = self.broker.env().clock.sleep(FLUSH_TIMEOUT) => {}
         }
         self.broker.relinquish().await;
         if let Err(error) = self.node.stop().await {
@@ -335,7 +339,7 @@ async fn open_shards(
     for (opened, (shard, _)) in join_all(opening).await.into_iter().zip(&shards) {
         match opened {
             Ok(opened) => report_opened(&opened),
-            Err(error) => leave_closed(node, *shard, error).await?,
+            Err(error) => tolerate_open_error(node, *shard, error).await?,
         }
     }
     Ok(shards.into_iter().collect())
@@ -343,7 +347,7 @@ async fn open_shards(
 
 /// Lets startup continue if a shard is corrupt, out of disk space or reassigned. Requests for that
 /// shard get retriable errors.
-async fn leave_closed(
+async fn tolerate_open_error(
     node: &ClusterNode,
     shard: ShardId,
     error: StoreError,
@@ -370,7 +374,7 @@ fn queue_passes(env: &Env, node: &ClusterNode, offsets: &Offsets) -> QueuePasses
     let files: Arc<dyn QueueFiles> = node.queue_files();
     QueuePasses {
         queues: MarkerQueues::start(env, files),
-        homes: Arc::new(NodeHomes(node.clone())),
+        homes: Arc::new(NodeOwnerLookup(node.clone())),
         markers: Arc::default(),
         offsets: offsets.clone(),
         busy: Arc::default(),
@@ -393,7 +397,7 @@ async fn start_fences(env: &Env, node: &ClusterNode, config: &BrokerConfig) -> F
 
 async fn start_node(
     env: &Env,
-    outside: Outside,
+    deps: BootDeps,
     config: &BootConfig,
     membership: Option<Membership>,
 ) -> Result<ClusterNode, StartError> {
@@ -410,12 +414,12 @@ async fn start_node(
     };
     let wanted = config.broker.settings.configured("cluster.id");
     let wanted = wanted.filter(|id| !id.is_empty());
-    let Outside {
+    let BootDeps {
         volume,
         host,
         identity,
         ..
-    } = outside;
+    } = deps;
     let new_id = wanted.map(str::to_owned);
     let node = ClusterNode::join(
         env.clone(),

@@ -11,7 +11,7 @@ use store_adapter::runtime::Env;
 use store_adapter::volume::posix::Mount;
 use tokio_util::sync::CancellationToken;
 
-use super::boot::{FLUSH_FOR, Running};
+use super::boot::{FLUSH_TIMEOUT, Running};
 use super::gateway::StartError;
 use super::sockets::{bind_endpoint, host_and_port};
 use crate::broker::PeerTransport;
@@ -23,9 +23,9 @@ use crate::net::server::Listener;
 /// The default size of a journal file in a cluster. A takeover scans the active file.
 const SHARED_SEGMENT_BYTES: u64 = 32 << 20;
 /// Interval between attempts to bind the peer port.
-const BIND_AGAIN: Duration = Duration::from_secs(5);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between checks of whether the hand-over is done.
-const HAND_OVER_STEP: Duration = Duration::from_millis(20);
+const HAND_OVER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a broker keeps redirecting clients after it has handed everything over.
 const LINGER: Duration = Duration::from_millis(300);
 
@@ -162,7 +162,7 @@ impl PeerPort {
                         Ok(listener) => return Some(listener),
                         Err(error) => tracing::error!(%error, "failed to open the peer port"),
                     }
-                    clock.sleep(BIND_AGAIN).await;
+                    clock.sleep(BIND_RETRY_INTERVAL).await;
                 }
             };
             if let Some(Some(listener)) = stop.run_until_cancelled(open).await {
@@ -198,10 +198,10 @@ impl PeerPort {
 
 impl Running {
     /// Asks the controller to move this broker's work to the others, and keeps serving until it
-    /// has, or for at most `patience`. Returns at once if no other broker is alive.
-    pub async fn hand_over(&self, patience: Duration) {
+    /// has, or for at most `timeout`. Returns at once if no other broker is alive.
+    pub async fn hand_over(&self, timeout: Duration) {
         let (broker, node) = (&self.broker, &self.node);
-        let has_heirs = || {
+        let has_live_peers = || {
             let roster = node.roster();
             let members = &roster.borrow().members;
             let mut others = members.iter().filter(|member| member.id != node.broker());
@@ -209,13 +209,13 @@ impl Running {
         };
         let Some(link) = broker
             .cluster_link()
-            .filter(|_| has_heirs() && !self.is_fenced())
+            .filter(|_| has_live_peers() && !self.is_fenced())
         else {
             return;
         };
         // Fresh snapshots shorten the new owners' recovery.
         broker.write_snapshots().await;
-        broker.txns().flushed(FLUSH_FOR).await;
+        broker.txns().flushed(FLUSH_TIMEOUT).await;
         let clock = &broker.env().clock;
         let moved = async {
             if let Err(error) = node.drain().await {
@@ -223,15 +223,15 @@ impl Running {
             }
             node.refresh().await;
             link.hint_all(Hint::Assignment);
-            while !broker.holds_nothing(node) && has_heirs() {
-                clock.sleep(HAND_OVER_STEP).await;
+            while !broker.holds_nothing(node) && has_live_peers() {
+                clock.sleep(HAND_OVER_POLL_INTERVAL).await;
             }
             clock.sleep(LINGER).await;
         };
         tokio::select! {
             biased;
             () = moved => {}
-            () = clock.sleep(patience) => {
+            () = clock.sleep(timeout) => {
                 tracing::warn!("shutdown.drain.ms elapsed before the other brokers took over");
             }
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use admin_api::Faults;
 use coordinator::service::cluster;
-use coordinator::volume::layout::held_room;
+use coordinator::volume::layout::disk_reserve_path;
 use serde::Serialize;
 use store_adapter::journal::{JournalCounters, MemoryIndex};
 use store_adapter::local::{MemoryIdentity, ProcHost};
@@ -24,7 +24,7 @@ use store_adapter::volume::{MemoryVolume, PosixVolume, SpaceWatch, Volume, Volum
 use tokio_util::sync::CancellationToken;
 
 use crate::app::admin::{self, Health, HealthParts, Transactions};
-use crate::app::boot::{BootConfig, BootError, NamedListener, Outside, Running, StoreKind};
+use crate::app::boot::{BootConfig, BootDeps, BootError, NamedListener, Running, StoreKind};
 pub use crate::app::builder::Builder;
 use crate::app::cluster::{PeerPort, Sharing};
 use crate::app::security;
@@ -43,7 +43,7 @@ use crate::security::Security;
 use crate::stack;
 
 /// How long shutdown waits for admin clients to read their last responses.
-const ADMIN_STOP: Duration = Duration::from_secs(1);
+const ADMIN_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a broker did not start.
 #[derive(Debug, thiserror::Error)]
@@ -104,7 +104,7 @@ impl Addresses {
         Self {
             kafka: first.unwrap_or_default(),
             admin: admin.to_string(),
-            listeners: listeners.iter().map(told).collect(),
+            listeners: listeners.iter().map(advertised_address).collect(),
         }
     }
 }
@@ -167,9 +167,9 @@ impl Gateway {
         let secured = SecurityConfig::new(&config.broker.settings, &config.listeners)?;
         let peer_port = PeerPort::new(&config, &cluster)?;
         let journal = Arc::default();
-        let (mut outside, mount) = outside(&env, &config, volume)?;
-        let space = SpaceWatch::with_reserve(&env, outside.volume, config.reserve);
-        outside.volume = space.watched();
+        let (mut deps, mount) = boot_deps(&env, &config, volume)?;
+        let space = SpaceWatch::with_reserve(&env, deps.volume, config.reserve);
+        deps.volume = space.watched();
         let starting = Starting {
             env: &env,
             space: &space,
@@ -179,8 +179,8 @@ impl Gateway {
             security: &secured,
             mount,
         };
-        let (configs, places) = ((&config, &cluster), (&outside, store));
-        let running = boot(&starting, configs, places, listeners, &journal).await;
+        let (configs, storage) = ((&config, &cluster), (&deps, store));
+        let running = boot(&starting, configs, storage, listeners, &journal).await;
         let dir = config.data_dir.display().to_string();
         let running = running.map_err(|error| StartError::Boot { dir, error })?;
         let security = security::start((&config, secured), &running).await?;
@@ -197,19 +197,19 @@ impl Gateway {
             requests: shared.budget.clone(),
         });
         let stop_admin = CancellationToken::new();
-        health.start_beating(stop_admin.clone());
+        health.start_heartbeat(stop_admin.clone());
         let faults = (config.enable_faults).then(|| Injector::new(&running.broker, &running.holds));
-        let shown = admin_parts(&env, &config, &running, &health, faults.clone());
+        let admin_deps = admin_parts(&env, &config, &running, &health, faults.clone());
         let admin = admin::serve(
             &env,
             admin_socket,
-            (shown, &config, &security),
+            (admin_deps, &config, &security),
             stop_admin.clone(),
         );
         peer_port.serve(&running, stop_admin.clone());
         let service = Service(running.broker.clone());
         let guards = (Some(&running.broker), FaultLayer(faults.clone()));
-        let stack = stack::guarded(service, &metrics, &env.clock, guards);
+        let stack = stack::compose_with_security(service, &metrics, &env.clock, guards);
         security::watch(&running.broker, &security, stop_admin.clone());
         let (stack, limits) = ((&stack, Some(security)), config.limits.clone());
         let server = Server::start_secured(sockets, stack, &env, shared, limits);
@@ -282,7 +282,7 @@ impl Gateway {
         self.stop_admin.cancel();
         tokio::select! {
             () = self.admin => {}
-            () = self.env.clock.sleep(ADMIN_STOP) => {
+            () = self.env.clock.sleep(ADMIN_STOP_TIMEOUT) => {
                 tracing::info!("shutting down without waiting for the remaining admin clients");
             }
         }
@@ -311,7 +311,7 @@ fn shared(env: &Env, config: &Config, running: &Running, metrics: &Arc<Metrics>)
         clock: Arc::clone(&env.clock),
         metrics: Arc::clone(metrics),
         budget: ByteBudget::new(config.queued_bytes),
-        answers: running.broker.answers().clone(),
+        answers: running.broker.response_budget().clone(),
         senders: Senders::new(&*env.runtime),
         log_limit: Arc::default(),
         frame_max: config.frame_max,
@@ -361,26 +361,26 @@ fn admin_parts(
     }
 }
 
-fn told(listener: &NamedListener) -> (String, String) {
+fn advertised_address(listener: &NamedListener) -> (String, String) {
     let Advertised { host, port } = &listener.advertised;
     (listener.name.clone(), host_and_port(host, *port))
 }
 
-fn outside(
+fn boot_deps(
     env: &Env,
     config: &Config,
     volume: Option<Arc<dyn Volume>>,
-) -> Result<(Outside, Option<Mount>), VolumeError> {
+) -> Result<(BootDeps, Option<Mount>), VolumeError> {
     if config.store.is_volatile() {
         // Keep metadata in memory too, or after a restart topics would appear to have lost data.
-        let outside = Outside {
+        let deps = BootDeps {
             volume: Arc::new(MemoryVolume::new()),
             host: Arc::new(ProcHost),
             identity: Arc::new(MemoryIdentity::default()),
             index: Arc::new(MemoryIndex::new()),
             peers: Arc::new(NoPeers),
         };
-        return Ok((outside, None));
+        return Ok((deps, None));
     }
     let (mount, volume) = if let Some(volume) = volume {
         (None, volume)
@@ -394,13 +394,13 @@ fn outside(
         }
         (posix.mount(), posix.into_volume())
     };
-    Ok((Outside::real(env, volume, &config.index_dir), mount))
+    Ok((BootDeps::real(env, volume, &config.index_dir), mount))
 }
 
 async fn boot(
     starting: &Starting<'_>,
     (config, cluster): (&Config, &ClusterConfig),
-    (outside, given): (&Outside, Option<Arc<dyn LogStore>>),
+    (deps, custom_store): (&BootDeps, Option<Arc<dyn LogStore>>),
     listeners: Vec<NamedListener>,
     journal: &Arc<JournalCounters>,
 ) -> Result<Running, BootError> {
@@ -429,16 +429,19 @@ async fn boot(
         sharing.adapt_to(mount, cluster);
     }
     let start = || -> BoxFuture<'static, _> {
-        let (env, outside, boot) = (env.clone(), outside.clone(), boot.clone());
+        let (env, deps, boot) = (env.clone(), deps.clone(), boot.clone());
         Box::pin(Running::join(
             env,
-            outside,
+            deps,
             boot,
             Some(sharing.clone()),
-            given.clone(),
+            custom_store.clone(),
         ))
     };
     let running = starting.until_started(start).await?;
-    starting.space.hold_room(held_room(config.broker_id)).await;
+    starting
+        .space
+        .keep_reserve_file(disk_reserve_path(config.broker_id))
+        .await;
     Ok(running)
 }

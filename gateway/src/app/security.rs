@@ -76,7 +76,7 @@ async fn add_users(broker: &Arc<Broker>, config: &Config) -> Result<(), StartErr
             let user = result.user.as_str();
             if let Some(why) = result.error_message {
                 let allowed = format!("a file of users that can be created; {user}: {why}");
-                return Err(settings.refuse("add.scram.file", allowed).into());
+                return Err(settings.invalid_value("add.scram.file", allowed).into());
             }
             tracing::info!(user, "created SCRAM credentials");
         }

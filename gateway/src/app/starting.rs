@@ -53,7 +53,7 @@ impl Starting<'_> {
         let mut changes = self.space.changes();
         if !self.space.is_full() {
             // The error did not come through the watched volume, so report it to the watch.
-            self.space.refused(path);
+            self.space.mark_full(path);
         }
         let admin = self.admin.local_addr();
         let admin = admin.map_or_else(|error| error.to_string(), |address| address.to_string());
@@ -71,11 +71,11 @@ impl Starting<'_> {
         let serve = |listener| admin::serve_starting(self.env, listener, why, token, stop);
         let admin = admin.map(serve);
         let sockets = self.sockets.iter();
-        let turned_away = sockets.map(|socket| socket.turn_away(&*self.env.clock));
+        let rejecting = sockets.map(|socket| socket.reject_all(&*self.env.clock));
         tokio::select! {
             // The sender lives as long as the watch.
             _ = changes.wait_for(|full| !*full) => {}
-            _ = join_all(turned_away) => {}
+            _ = join_all(rejecting) => {}
         }
         drop(stopped);
         match admin {

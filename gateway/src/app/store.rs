@@ -29,7 +29,7 @@ pub(super) async fn open(
 ) -> Result<Arc<dyn LogStore>, BootError> {
     let (volume, kind) = (node.volume(), &config.store);
     let is_marked = !kind.is_volatile() && check(env, Arc::clone(&volume), kind).await?;
-    let store = new(env, config, Arc::clone(&volume), index, is_marked).map_err(rejected)?;
+    let store = new(env, config, Arc::clone(&volume), index, is_marked).map_err(boot_error)?;
     let store = attach(store, node)
         .await
         .map_err(|error| match (error, kind) {
@@ -44,9 +44,9 @@ pub(super) async fn open(
         && !is_marked
     {
         // A new volume has fewer shards than a used store, so it would not open them all.
-        let whole = server.store(env.clone(), true).map_err(rejected)?;
+        let whole = server.store(env.clone(), true).map_err(boot_error)?;
         let shards = whole.inspect(&node.view().cluster_id).await;
-        let logs = shards.map_err(rejected)?.into_iter().flat_map(|it| it.1);
+        let logs = shards.map_err(boot_error)?.into_iter().flat_map(|it| it.1);
         check_topics(node, logs.map(|(head, _)| (head.id, head.name)).collect()).await?;
         mark(env, volume, kind).await?;
     }
@@ -58,7 +58,7 @@ pub(super) async fn check_open_shards(
     node: &ClusterNode,
     store: &dyn LogStore,
 ) -> Result<(), BootError> {
-    let logs = store.list().await.map_err(rejected)?.into_iter();
+    let logs = store.list().await.map_err(boot_error)?.into_iter();
     check_topics(node, logs.map(|log| (log.id, log.name)).collect()).await
 }
 
@@ -102,7 +102,7 @@ pub(super) async fn attach(
     node: &ClusterNode,
 ) -> Result<Arc<dyn LogStore>, BootError> {
     let cluster_id = node.view().cluster_id.clone();
-    store.attach(&cluster_id).await.map_err(rejected)?;
+    store.attach(&cluster_id).await.map_err(boot_error)?;
     Ok(store)
 }
 
@@ -152,7 +152,7 @@ fn new(
     })
 }
 
-fn rejected(error: StoreError) -> BootError {
+fn boot_error(error: StoreError) -> BootError {
     BootError::Node(StartError::Store(match error {
         StoreError::Offline(why) | StoreError::Unavailable(why) => why,
         error => error.to_string(),

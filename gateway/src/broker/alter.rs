@@ -18,7 +18,7 @@ use crate::protocol::features::{Features, group_version, transaction_version};
 pub(super) struct TopicDefaults {
     pub(super) rules: TopicRules,
     /// Errors of the dynamic broker configs that are invalid and not in effect.
-    pub(super) refused: Vec<String>,
+    pub(super) config_errors: Vec<String>,
     /// The dynamic configs of all brokers.
     pub(super) configs: Arc<BrokerConfigs>,
     /// Those of them that apply to this broker.
@@ -28,17 +28,20 @@ pub(super) struct TopicDefaults {
 impl TopicDefaults {
     /// Resolves the defaults for broker `id` from its static and dynamic configs.
     pub(super) fn new(config: &BrokerConfig, id: i32, configs: Arc<BrokerConfigs>) -> Self {
-        let Applied { rules, refused } = applied(config, id, &configs);
+        let Applied {
+            rules,
+            refused: config_errors,
+        } = applied(config, id, &configs);
         Self {
             rules,
-            refused,
+            config_errors,
             own: own(id, &configs),
             configs,
         }
     }
 
     /// Logs invalid configs, and those without effect that `before` did not have.
-    pub(super) fn tell(&self, before: &Self) {
+    pub(super) fn log_problems(&self, before: &Self) {
         for (config, value) in &self.own {
             let key = find_dynamic(config);
             let no_effect = key.is_none_or(|key| topic_config::has_no_effect(key, value));
@@ -46,14 +49,14 @@ impl TopicDefaults {
                 tracing::warn!(config, "dynamic broker config is stored but has no effect");
             }
         }
-        for why in &self.refused {
-            tracing::error!(why, "{BROKER_KEPT}");
+        for why in &self.config_errors {
+            tracing::error!(why, "{INVALID_BROKER_CONFIG}");
         }
     }
 }
 
 /// The message for an invalid stored broker config.
-pub(super) const BROKER_KEPT: &str = "a stored broker config is invalid; retention and compaction \
+pub(super) const INVALID_BROKER_CONFIG: &str = "a stored broker config is invalid; retention and compaction \
                                       are paused for all topics until the config is corrected";
 
 fn applied(config: &BrokerConfig, id: i32, configs: &BrokerConfigs) -> Applied {
@@ -86,7 +89,7 @@ impl Broker {
     ) -> Result<(), TopicError> {
         let _one_at_a_time = self.hosted.changing.lock().await;
         let served = self.topic_by_id(id).ok_or(TopicError::Unknown)?;
-        let configs = mirror::keep(&served.configs, change(&served.configs)?);
+        let configs = mirror::preserve_mirror_configs(&served.configs, change(&served.configs)?);
         let configs = configs.map_err(TopicError::InvalidConfig)?;
         let rules = &self.topic_defaults().rules;
         let applied = |configs| topic_config::applied(rules, configs);
@@ -95,7 +98,7 @@ impl Broker {
         if validate_only || configs == served.configs {
             return Ok(());
         }
-        self.make_way().await;
+        self.release_reserve().await;
         let topic = self.catalogue.alter_configs(id, configs).await?;
         self.refresh(topic).await;
         Ok(())
@@ -121,17 +124,18 @@ impl Broker {
         }
         topic_config::hide_unknown(&mut configs);
         // Also validate them in isolation: a per-broker override can mask an invalid default.
-        let alone = |configs| topic_config::applied_to_broker(&self.config.topic_defaults, configs);
+        let isolated =
+            |configs| topic_config::applied_to_broker(&self.config.topic_defaults, configs);
         let mut after = BrokerConfigs::clone(&before);
         after.insert(name.clone(), configs.clone());
-        let in_force = |configs| applied(&self.config, id, configs);
-        topic_config::check_change(&in_force(&before), &in_force(&after))
-            .and_then(|()| topic_config::check_change(&alone(&current), &alone(&configs)))
+        let effective = |configs| applied(&self.config, id, configs);
+        topic_config::check_change(&effective(&before), &effective(&after))
+            .and_then(|()| topic_config::check_change(&isolated(&current), &isolated(&configs)))
             .map_err(TopicError::NotDynamic)?;
         if validate_only || configs == current {
             return Ok(());
         }
-        self.make_way().await;
+        self.release_reserve().await;
         self.catalogue.alter_broker_configs(name, configs).await?;
         self.follow_broker_configs().await;
         Ok(())
@@ -163,7 +167,7 @@ impl Broker {
     /// The features that the cluster offers, and their levels.
     pub fn features(&self) -> Features {
         let group_max = groups::version_max(&self.config.settings);
-        Features::within(&self.catalogue.features(), group_max)
+        Features::with_group_max(&self.catalogue.features(), group_max)
     }
 
     /// Whether the consumer group protocol is on.
@@ -226,7 +230,7 @@ impl Broker {
             return;
         }
         let defaults = TopicDefaults::new(&self.config, self.id.0, configs);
-        defaults.tell(&self.topic_defaults());
+        defaults.log_problems(&self.topic_defaults());
         *self.topic_defaults.write() = Arc::new(defaults);
         for topic in self.catalogue.topics() {
             if self.topic_by_id(topic.id).is_some() {

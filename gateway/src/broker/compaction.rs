@@ -25,7 +25,7 @@ impl Broker {
         let clock = self.env.clock.clone();
         let stopping = self.stopping.clone();
         let task: BoxFuture<'static, ()> = Box::pin(async move {
-            let (mut looks, mut told) = (SEAL_EVERY, false);
+            let (mut passes_since_seal, mut warned) = (SEAL_EVERY, false);
             loop {
                 tokio::select! {
                     biased;
@@ -39,15 +39,15 @@ impl Broker {
                 if !broker.catch_up().await {
                     continue;
                 }
-                looks = looks.saturating_add(1);
-                told = told || broker.tells_that_nothing_is_compacted();
+                passes_since_seal = passes_since_seal.saturating_add(1);
+                warned = warned || broker.warn_if_compaction_unsupported();
                 let sealed = tokio::select! {
                     biased;
                     () = stopping.cancelled() => return,
-                    sealed = broker.compact(looks >= SEAL_EVERY) => sealed,
+                    sealed = broker.compact(passes_since_seal >= SEAL_EVERY) => sealed,
                 };
                 if sealed {
-                    looks = 0;
+                    passes_since_seal = 0;
                 }
             }
         });
@@ -58,50 +58,50 @@ impl Broker {
     async fn compact(self: &Arc<Self>, may_seal: bool) -> bool {
         let began = self.env.clock.monotonic();
         let (mut sealed, mut uncleanable) = (false, 0);
-        let mut tell = |partition: &Partition, done| {
+        let mut report = |partition: &Partition, done| {
             sealed |= matches!(&done, Ok(Some(Compacted { sealed: true, .. })));
             uncleanable += i64::from(partition.is_uncleanable());
-            self.note(partition, done);
+            self.record_compaction(partition, done);
         };
-        for partitions in self.compacted().into_values() {
+        for partitions in self.compacted_partitions().into_values() {
             let broker = Arc::downgrade(self);
-            let pass_of = move |log| broker.upgrade()?.pass_of(log, may_seal);
-            compact_together(partitions, Arc::new(pass_of), &mut tell).await;
+            let pass_lookup = move |log| broker.upgrade()?.compaction_pass(log, may_seal);
+            compact_together(partitions, Arc::new(pass_lookup), &mut report).await;
         }
         let took = self.env.clock.monotonic().saturating_sub(began);
-        self.compactions.looked(took, uncleanable);
+        self.compactions.record_pass(took, uncleanable);
         sealed
     }
 
     /// Warns if a topic is compacted but the store cannot compact. Returns whether it warned.
-    fn tells_that_nothing_is_compacted(&self) -> bool {
+    fn warn_if_compaction_unsupported(&self) -> bool {
         let topics = self.topics();
         let compacted = topics.iter().filter(|topic| topic.rules.compact);
         let mut partitions = compacted.flat_map(|topic| &topic.partitions);
-        let kept = partitions.find(|partition| {
+        let unsupported = partitions.find(|partition| {
             let log = partition.id();
             let unsettled = || self.store.settled(log).is_none();
             // Check again: the shard may have opened between the first two calls.
             unsettled() && self.store.bounds(log).is_some() && unsettled()
         });
-        if let Some(partition) = kept {
+        if let Some(partition) = unsupported {
             let topic = partition.topic();
             tracing::warn!(
                 %topic,
                 "this store does not support compaction; compacted topics will not be compacted"
             );
         }
-        kept.is_some()
+        unsupported.is_some()
     }
 
     /// The partitions of compacted topics, by the shard whose files they share.
-    fn compacted(&self) -> BTreeMap<ShardId, Vec<Arc<Partition>>> {
+    fn compacted_partitions(&self) -> BTreeMap<ShardId, Vec<Arc<Partition>>> {
         let mut shards: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
         let topics = self.topics();
         let compacted = topics.iter().filter(|topic| topic.rules.compact);
-        for topic in compacted.filter(|topic| topic.reclaims()) {
+        for topic in compacted.filter(|topic| topic.may_delete_records()) {
             let partitions = topic.partitions.iter().zip(&topic.shards);
-            for (partition, shard) in partitions.filter(|(p, _)| p.elsewhere().is_none()) {
+            for (partition, shard) in partitions.filter(|(p, _)| p.not_leader_error().is_none()) {
                 shards
                     .entry(*shard)
                     .or_default()
@@ -112,9 +112,9 @@ impl Broker {
     }
 
     /// A partition's compaction settings, from its topic's current configs; `None` to skip it.
-    fn pass_of(&self, log: LogId, may_seal: bool) -> Option<CompactionPass> {
+    fn compaction_pass(&self, log: LogId, may_seal: bool) -> Option<CompactionPass> {
         let topic = self.topic_by_id(log.topic)?;
-        let compacted = topic.rules.compact && topic.reclaims();
+        let compacted = topic.rules.compact && topic.may_delete_records();
         compacted.then_some(CompactionPass {
             rules: topic.rules.compaction,
             retention: topic.rules.retention,
@@ -124,7 +124,7 @@ impl Broker {
         })
     }
 
-    fn note(&self, partition: &Partition, done: Result<Option<Compacted>, TrimError>) {
+    fn record_compaction(&self, partition: &Partition, done: Result<Option<Compacted>, TrimError>) {
         let log = partition.id();
         match done {
             Ok(Some(done)) => {

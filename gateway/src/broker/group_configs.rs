@@ -50,7 +50,7 @@ impl Broker {
         if validate_only || configs == current {
             return Ok(());
         }
-        self.make_way().await;
+        self.release_reserve().await;
         self.catalogue.alter_broker_configs(name, configs).await
     }
 }

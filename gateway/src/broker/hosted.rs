@@ -18,7 +18,7 @@ use crate::partition::validate::TopicRules;
 use crate::partition::{AppendError, Lane, Partition};
 
 /// The message for an invalid stored topic config.
-pub(super) const KEPT: &str = "a stored topic config is invalid; retention and compaction are \
+pub(super) const INVALID_TOPIC_CONFIG: &str = "a stored topic config is invalid; retention and compaction are \
                                paused for this topic until the config is corrected";
 
 /// A topic to be created.
@@ -48,9 +48,9 @@ pub struct HostedTopic {
     /// Whether it takes imports instead of writes. Its log start then follows the source's.
     pub(crate) is_mirror: bool,
     /// Errors of the stored configs that are invalid and not in effect.
-    pub(super) refused: Vec<String>,
+    pub(super) config_errors: Vec<String>,
     /// Whether all dynamic broker configs are valid.
-    defaults_apply: bool,
+    defaults_valid: bool,
     /// All partitions, including those that are offline or led by another broker.
     pub partitions: Vec<Arc<Partition>>,
     /// The shard of each partition.
@@ -67,7 +67,10 @@ impl HostedTopic {
     pub fn partition(&self, index: i32) -> Option<Result<Arc<Partition>, AppendError>> {
         let partition = self.any_partition(index)?;
         Some(
-            match partition.unavailable().or_else(|| partition.elsewhere()) {
+            match partition
+                .unavailable()
+                .or_else(|| partition.not_leader_error())
+            {
                 None => Ok(partition.clone()),
                 Some(error) => Err(error),
             },
@@ -76,8 +79,8 @@ impl HostedTopic {
 
     /// Whether retention and compaction may delete records. An invalid config pauses both, because
     /// it may have been meant to keep the records.
-    pub(super) fn reclaims(&self) -> bool {
-        self.refused.is_empty() && self.defaults_apply && !self.is_mirror
+    pub(super) fn may_delete_records(&self) -> bool {
+        self.config_errors.is_empty() && self.defaults_valid && !self.is_mirror
     }
 
     pub(super) fn with_partitions(&self, partitions: Vec<Arc<Partition>>) -> Self {
@@ -85,7 +88,7 @@ impl HostedTopic {
             name: self.name.clone(),
             configs: self.configs.clone(),
             rules: self.rules.clone(),
-            refused: self.refused.clone(),
+            config_errors: self.config_errors.clone(),
             shards: self.shards.clone(),
             partitions,
             ..*self
@@ -93,7 +96,7 @@ impl HostedTopic {
     }
 
     /// Whether the configs and partition count match the catalogue's.
-    fn is(&self, topic: &CatalogueTopic) -> bool {
+    fn is_up_to_date(&self, topic: &CatalogueTopic) -> bool {
         self.configs == topic.configs && self.partitions.len() == topic.partitions.len()
     }
 }
@@ -111,7 +114,7 @@ pub(super) struct Hosted {
     /// The shards that this broker has opened, or has tried to, with their epochs.
     pub(super) held: RwLock<BTreeMap<ShardId, OwnerEpoch>>,
     /// The version of the last fully applied assignment.
-    pub(super) followed: parking_lot::Mutex<(u64, u64)>,
+    pub(super) applied_version: parking_lot::Mutex<(u64, u64)>,
     pub(super) lanes: parking_lot::Mutex<BTreeMap<ShardId, Lane>>,
     /// Topic configs that were logged as having no effect.
     pub(super) warned: parking_lot::Mutex<BTreeSet<&'static str>>,
@@ -237,15 +240,15 @@ impl Broker {
     }
 
     /// Frees reserved space on a full disk, before a write that may lead to reclaiming more.
-    pub(super) async fn make_way(&self) {
+    pub(super) async fn release_reserve(&self) {
         if let Some(space) = &self.space {
-            space.make_way().await;
+            space.release_reserve_file().await;
         }
     }
 
     /// Deletes a topic: the tombstone is durable before the topic stops being served.
     pub(crate) async fn delete_topic(&self, id: Uuid) -> Result<(), TopicError> {
-        self.make_way().await;
+        self.release_reserve().await;
         let _one_at_a_time = self.hosted.changing.lock().await;
         self.catalogue.delete(id).await?;
         self.unhost(id).await;
@@ -307,12 +310,12 @@ impl Broker {
         for topic in self.catalogue.topics() {
             match self.topic_by_id(topic.id) {
                 None => self.host(topic).await,
-                Some(served) if served.is(&topic) => {}
+                Some(served) if served.is_up_to_date(&topic) => {}
                 Some(_) => self.refresh(topic).await,
             }
         }
         self.acquire_shards().await;
-        *self.hosted.followed.lock() = version;
+        *self.hosted.applied_version.lock() = version;
     }
 
     pub(super) async fn host_catalogue(self: &Arc<Self>) {
@@ -335,12 +338,12 @@ impl Broker {
         let Ok(logs) = self.store.list().await else {
             return;
         };
-        let mut gone: Vec<Uuid> = logs.iter().map(|log| log.id.topic).collect();
-        gone.dedup();
-        gone.retain(|id| {
+        let mut deleted: Vec<Uuid> = logs.iter().map(|log| log.id.topic).collect();
+        deleted.dedup();
+        deleted.retain(|id| {
             !topics.iter().any(|topic| topic.id == *id) && self.catalogue.is_deleted(*id)
         });
-        for id in gone {
+        for id in deleted {
             if let Err(error) = self.store.delete(id).await {
                 tracing::warn!(topic = %id, %error, "failed to remove a deleted topic's records");
             }
@@ -356,10 +359,13 @@ impl Broker {
     /// Publishes a topic with its current configs and the given partitions.
     fn serve(&self, topic: CatalogueTopic, partitions: Vec<(Arc<Partition>, ShardId)>) {
         let defaults = self.topic_defaults();
-        let Applied { rules, refused } = topic_config::applied(&defaults.rules, &topic.configs);
-        for why in &refused {
+        let Applied {
+            rules,
+            refused: config_errors,
+        } = topic_config::applied(&defaults.rules, &topic.configs);
+        for why in &config_errors {
             let topic = topic.name.as_str();
-            tracing::error!(topic, why, "{KEPT}");
+            tracing::error!(topic, why, "{INVALID_TOPIC_CONFIG}");
         }
         self.warn_of_no_effect(&topic);
         let compression = self.compression(&topic.configs);
@@ -371,8 +377,8 @@ impl Broker {
             configs: topic.configs,
             rules,
             compression,
-            refused,
-            defaults_apply: defaults.refused.is_empty(),
+            config_errors,
+            defaults_valid: defaults.config_errors.is_empty(),
             partitions,
             shards,
         });

@@ -12,13 +12,13 @@ use crate::partition::Partition;
 impl Broker {
     /// The volume's disk space; `None` if it cannot be measured.
     pub(crate) async fn space(&self) -> Option<Space> {
-        let (answer, measured) = oneshot::channel();
+        let (sender, measured) = oneshot::channel();
         let volume = Arc::clone(&self.volume);
-        let look = Box::pin(async move {
+        let task = Box::pin(async move {
             // The caller may have been canceled.
-            answer.send(volume.space().await.ok()).unwrap_or_default();
+            sender.send(volume.space().await.ok()).unwrap_or_default();
         });
-        drop(self.env.runtime.spawn_io("measure", look));
+        drop(self.env.runtime.spawn_io("measure", task));
         measured.await.ok().flatten()
     }
 

@@ -45,10 +45,10 @@ pub use error::NoTopic;
 pub use hosted::{HostedTopic, NewTopic};
 pub use link::{PeerError, PeerTransport};
 pub use node::{NodeCatalogue, NodeSnapshots};
-pub(crate) use ownership::Confirmed;
+pub(crate) use ownership::OwnershipChecks;
 pub use peers::{Coordinators, NoPeers, Peers};
 pub(crate) use placement::Routing;
-pub use repair::{Condition, report_opened};
+pub use repair::{StorageHealth, report_opened};
 
 use self::alter::TopicDefaults;
 use self::hosted::Hosted;
@@ -56,14 +56,18 @@ use self::link::Link;
 use self::txns::hints::Wakes;
 use crate::broker::fetch_session::FetchSessions;
 pub use crate::config::BrokerConfig;
-use crate::metrics::{Compactions, ProduceClassified, StoreRefusals};
+use crate::metrics::{Compactions, ProduceClassified, StoreFailures};
 use crate::partition::{
-    Lane, Partition, PartitionDeps, SnapshotFiles, SnapshotPace, UNPACKING_MAX,
+    DECOMPRESSION_PERMITS_MIN, Lane, Partition, PartitionDeps, SnapshotFiles, SnapshotPace,
 };
-use crate::protocol::answer_budget::AnswerBudget;
 use crate::protocol::api::RequestContext;
+use crate::protocol::response_budget::ResponseBudget;
 pub use crate::protocol::topic_error::TopicError;
 use crate::security::{Access, Security};
+
+// Released names.
+#[doc(hidden)]
+pub use self::StorageHealth as Condition;
 
 /// A listener's advertised address.
 #[derive(Debug, Clone)]
@@ -137,19 +141,19 @@ pub struct Broker {
     volume: Arc<dyn Volume>,
     space: Option<SpaceWatch>,
     sessions: Mutex<FetchSessions>,
-    answers: AnswerBudget,
+    response_budget: ResponseBudget,
     /// Memory budget, in KiB, for waiting fetches that name many partitions.
     wide_polls: Arc<Semaphore>,
     hosted: Hosted,
     topic_defaults: RwLock<Arc<TopicDefaults>>,
     stopping: CancellationToken,
     classified: Arc<ProduceClassified>,
-    refusals: Arc<StoreRefusals>,
+    rejections: Arc<StoreFailures>,
     compactions: Arc<Compactions>,
     /// Wakes the repair task when a shard or partition goes offline.
     repair: Arc<Notify>,
     /// Limits concurrent decompression.
-    unpacking: Arc<Semaphore>,
+    decompression_permits: Arc<Semaphore>,
     /// `None` if this broker cannot share its volume.
     link: Option<Link>,
     wakes: Wakes,
@@ -184,12 +188,12 @@ impl Broker {
             .collect();
         let set = parts.catalogue.broker_configs();
         let topic_defaults = TopicDefaults::new(&parts.config, parts.id.0, set);
-        topic_defaults.tell(&TopicDefaults::default());
+        topic_defaults.log_problems(&TopicDefaults::default());
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let broker = Arc::new(Self {
             topic_defaults: RwLock::new(Arc::new(topic_defaults)),
             sessions: Mutex::new(FetchSessions::new(parts.config.fetch_session_slots)),
-            answers: AnswerBudget::new(parts.config.queued_response_bytes),
+            response_budget: ResponseBudget::new(parts.config.queued_response_bytes),
             wide_polls: Arc::new(Semaphore::new(WIDE_POLLS_KIB)),
             env: parts.env,
             id: parts.id,
@@ -210,10 +214,12 @@ impl Broker {
             hosted: Hosted::default(),
             stopping: CancellationToken::new(),
             classified: Arc::default(),
-            refusals: Arc::default(),
+            rejections: Arc::default(),
             compactions: Arc::default(),
             repair: Arc::default(),
-            unpacking: Arc::new(Semaphore::new(cores.clamp(UNPACKING_MAX, 16))),
+            decompression_permits: Arc::new(Semaphore::new(
+                cores.clamp(DECOMPRESSION_PERMITS_MIN, 16),
+            )),
             link,
             wakes: Wakes::default(),
             admin: OnceLock::new(),
@@ -256,11 +262,11 @@ impl Broker {
         let changed = changed.filter(|(bytes, _)| *bytes > 0).collect();
         let write = async |partition: Arc<Partition>| partition.relinquish().await;
         let clock = || self.env.clock.monotonic();
-        let left = stopping::most_first(changed, write, clock).await;
-        if left > 0 {
+        let skipped = stopping::write_largest_first(changed, write, clock).await;
+        if skipped > 0 {
             let what = "the disk is too slow to snapshot every partition at shutdown; the next \
                         startup will replay the remaining partitions from their previous snapshots";
-            tracing::warn!(partitions = left, "{what}");
+            tracing::warn!(partitions = skipped, "{what}");
         }
     }
 
@@ -355,8 +361,13 @@ impl Broker {
     }
 
     /// The memory budget for large responses.
-    pub fn answers(&self) -> &AnswerBudget {
-        &self.answers
+    pub fn response_budget(&self) -> &ResponseBudget {
+        &self.response_budget
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn answers(&self) -> &ResponseBudget {
+        self.response_budget()
     }
 
     /// The memory budget, in KiB, for waiting fetches that name many partitions.
@@ -370,8 +381,8 @@ impl Broker {
     }
 
     /// Counters of store rejections, by cause.
-    pub fn store_refusals(&self) -> &Arc<StoreRefusals> {
-        &self.refusals
+    pub fn store_refusals(&self) -> &Arc<StoreFailures> {
+        &self.rejections
     }
 
     /// Compaction metrics.
@@ -396,7 +407,7 @@ impl Broker {
 
     /// This broker's transaction coordinator.
     pub fn txns(&self) -> &Txns {
-        self.coordinators.here()
+        self.coordinators.local()
     }
 
     /// Routes requests to a transaction's coordinator, local or remote.
@@ -451,10 +462,10 @@ impl Broker {
             snapshot_pace: self.snapshot_pace.clone(),
             fences: self.fences.table().clone(),
             classified: self.classified.clone(),
-            refusals: self.refusals.clone(),
+            refusals: self.rejections.clone(),
             repair: self.repair.clone(),
             space: self.space.clone(),
-            unpacking: self.unpacking.clone(),
+            unpacking: self.decompression_permits.clone(),
         }
     }
 }

@@ -8,7 +8,7 @@ use coordinator::service::cluster::{
     Topic, validate_topic_name,
 };
 use coordinator::volume::format::{
-    Extra, Manifest, ProducerSnapshot, Restored, TxnIndexSnapshot, Writer, restore,
+    Extra, Manifest, ProducerSnapshot, Restored, SnapshotWriter, TxnIndexSnapshot, restore,
 };
 use futures_util::stream::{self, BoxStream};
 use store_adapter::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
@@ -30,9 +30,13 @@ impl From<cluster::TopicError> for TopicError {
                 Self::InvalidName(text)
             }
             cluster::TopicError::AlreadyExists { .. } => Self::Exists(text),
-            cluster::TopicError::InvalidPartitions { asked, max } => {
-                Self::TooManyPartitions { asked, max }
-            }
+            cluster::TopicError::InvalidPartitions {
+                asked: requested,
+                max,
+            } => Self::TooManyPartitions {
+                asked: requested,
+                max,
+            },
             cluster::TopicError::TooManyPartitions { .. } => Self::NoRoom(text),
             cluster::TopicError::NotMorePartitions { .. } => Self::NotMorePartitions(text),
             cluster::TopicError::ConfigsTooLarge { .. } => Self::InvalidConfig(text),
@@ -66,7 +70,7 @@ impl NodeCatalogue {
 }
 
 /// Converts the error of a failed `cluster.json` update.
-fn of_cluster(error: &NodeError) -> TopicError {
+fn to_topic_error(error: &NodeError) -> TopicError {
     match error {
         NodeError::Fenced | NodeError::NotLeader => TopicError::NotController,
         NodeError::Damaged { .. } => TopicError::Damaged(error.to_string()),
@@ -155,7 +159,7 @@ impl Catalogue for NodeCatalogue {
             self.0
                 .finalize(levels)
                 .await
-                .map_err(|error| of_cluster(&error))
+                .map_err(|error| to_topic_error(&error))
         })
     }
 
@@ -170,7 +174,7 @@ impl Catalogue for NodeCatalogue {
     ) -> BoxFuture<'_, Result<(), TopicError>> {
         Box::pin(async move {
             let altered = self.0.alter_broker_configs(broker, configs).await;
-            altered.map_err(|error| of_cluster(&error))
+            altered.map_err(|error| to_topic_error(&error))
         })
     }
 
@@ -206,7 +210,7 @@ pub struct NodeSnapshots(pub ClusterNode);
 
 impl NodeSnapshots {
     async fn write_files(&self, snapshot: PartitionSnapshot) -> Result<(), NodeError> {
-        let writer = Writer {
+        let writer = SnapshotWriter {
             leader_epoch: snapshot.epoch,
             topic_id: snapshot.log.topic,
         };

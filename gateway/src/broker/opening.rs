@@ -9,7 +9,7 @@ use store_adapter::ids::{LogId, ShardId};
 use store_adapter::store::StoreError;
 
 use super::{Broker, CatalogueTopic};
-use crate::partition::{AppendError, Lane, Partition, Reopening};
+use crate::partition::{AppendError, Lane, Partition, Recovery};
 
 /// Maximum partitions opened concurrently.
 const OPENING_MAX: usize = 1024;
@@ -49,9 +49,9 @@ impl Broker {
             partition.close(AppendError::NotLeader);
         }
         let mut begun = Vec::with_capacity(own.len());
-        for some in own.chunks(OPENING_MAX) {
+        for chunk in own.chunks(OPENING_MAX) {
             let mut beginning = FuturesOrdered::new();
-            for (partition, shard) in some {
+            for (partition, shard) in chunk {
                 beginning.push_back(self.begin_opening(partition, *shard));
             }
             while let Some(one) = beginning.next().await {
@@ -60,9 +60,9 @@ impl Broker {
         }
         self.replay_together(&own, &mut begun).await;
         let mut begun = begun.into_iter();
-        for some in own.chunks(OPENING_MAX) {
+        for chunk in own.chunks(OPENING_MAX) {
             let mut finishing = FuturesOrdered::new();
-            for ((partition, shard), begun) in some.iter().zip(begun.by_ref()) {
+            for ((partition, shard), begun) in chunk.iter().zip(begun.by_ref()) {
                 finishing.push_back(async move {
                     let opened = match begun {
                         Ok(begun) => partition.finish_opening(begun).await,
@@ -73,13 +73,13 @@ impl Broker {
             }
             while let Some((partition, shard, opened)) = finishing.next().await {
                 if let Err(error) = opened {
-                    self.not_opened(partition, shard, &error);
+                    self.report_open_failure(partition, shard, &error);
                 }
             }
         }
     }
 
-    fn not_opened(&self, partition: &Partition, shard: ShardId, error: &StoreError) {
+    fn report_open_failure(&self, partition: &Partition, shard: ShardId, error: &StoreError) {
         // An offline shard is logged once, not for each of its partitions.
         if *error != StoreError::Fenced && self.store.check_shard(shard).is_ok() {
             let (topic, partition) = (&**partition.topic(), partition.id().partition);
@@ -93,22 +93,22 @@ impl Broker {
     async fn replay_together(
         &self,
         partitions: &[&(Arc<Partition>, ShardId)],
-        begun: &mut [Result<Reopening, StoreError>],
+        begun: &mut [Result<Recovery, StoreError>],
     ) {
         let ids = partitions.iter().map(|(partition, _)| partition.id());
-        let mut openings: BTreeMap<LogId, &mut Reopening> = ids
+        let mut openings: BTreeMap<LogId, &mut Recovery> = ids
             .zip(begun)
             .filter_map(|(log, begun)| Some((log, begun.as_mut().ok()?)))
             .collect();
-        let behind = openings
+        let replay_from = openings
             .iter()
             .filter_map(|(log, opening)| Some((*log, opening.next()?)));
-        let behind: Vec<_> = behind.collect();
-        let Some(mut batches) = self.store.read_through(&behind) else {
+        let replay_from: Vec<_> = replay_from.collect();
+        let Some(mut batches) = self.store.read_through(&replay_from) else {
             return;
         };
-        while let Some(some) = batches.recv().await {
-            for (log, batch) in some {
+        while let Some(chunk) = batches.recv().await {
+            for (log, batch) in chunk {
                 let opening = openings.get_mut(&log);
                 let outcome = opening.map(|opening| opening.replay(log, &batch));
                 if outcome.is_some_and(|outcome| outcome.is_err()) {
@@ -133,7 +133,7 @@ impl Broker {
         &self,
         partition: &Partition,
         shard: ShardId,
-    ) -> Result<Reopening, StoreError> {
+    ) -> Result<Recovery, StoreError> {
         let created = self.store.create(partition.id(), partition.topic(), shard);
         if let Err(error) = created.await {
             partition.not_opened(&error);

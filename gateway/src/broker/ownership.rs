@@ -25,7 +25,7 @@ const WAKE_FIRST: Duration = Duration::from_millis(10);
 const WAKE_LAST: Duration = Duration::from_secs(2);
 
 /// The results of one request's ownership checks, by shard.
-pub(crate) type Confirmed = BTreeMap<ShardId, Result<(), ReadError>>;
+pub(crate) type OwnershipChecks = BTreeMap<ShardId, Result<(), ReadError>>;
 
 impl Broker {
     /// Applies changes in the assignment of transaction slots and group slots. Shards take longer
@@ -183,7 +183,7 @@ impl Broker {
         };
         let is_current = node.refresh().await;
         let version = self.catalogue.assignment_version();
-        if *self.hosted.followed.lock() != version {
+        if *self.hosted.applied_version.lock() != version {
             self.follow_catalogue().await;
         }
         is_current
@@ -196,7 +196,7 @@ impl Broker {
         &self,
         topic: &HostedTopic,
         partition: i32,
-        confirmed: &mut Confirmed,
+        confirmed: &mut OwnershipChecks,
     ) -> Result<(), ReadError> {
         let shard = usize::try_from(partition)
             .ok()

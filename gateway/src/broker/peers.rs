@@ -7,8 +7,10 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use coordinator::machine::txn::{AddClass, Added, Client, Named, Session, TxnError, Verified};
-use coordinator::service::txns::{Txns, Undecided};
+use coordinator::machine::txn::{
+    AddClass, Added, Client, RequestedPartition, Session, TxnError, Verified,
+};
+use coordinator::service::txns::{PendingMarkerReport, Txns};
 use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::ProducerId;
 use store_adapter::runtime::BoxFuture;
@@ -21,14 +23,14 @@ pub trait Peers: Send + Sync + Debug + 'static {
         &self,
         id: &str,
         session: Session,
-        asked: &[Named],
+        partitions: &[RequestedPartition],
     ) -> BoxFuture<'static, Result<Verified, TxnError>>;
     /// As [`Txns::add_partitions`], on behalf of Produce.
     fn add_partitions(
         &self,
         id: &str,
         session: Session,
-        asked: &[Named],
+        partitions: &[RequestedPartition],
         client: Option<&Client>,
     ) -> BoxFuture<'static, Result<Added, TxnError>>;
     /// As [`Txns::verify_group`].
@@ -42,7 +44,7 @@ pub trait Peers: Send + Sync + Debug + 'static {
     fn undecided(
         &self,
         producers: &BTreeSet<ProducerId>,
-    ) -> BoxFuture<'static, Result<Undecided, TxnError>>;
+    ) -> BoxFuture<'static, Result<PendingMarkerReport, TxnError>>;
     /// As [`Txns::add_groups`], on behalf of TxnOffsetCommit.
     fn add_groups(
         &self,
@@ -57,7 +59,7 @@ pub trait Peers: Send + Sync + Debug + 'static {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPeers;
 
-fn nobody<T: Send + 'static>() -> BoxFuture<'static, Result<T, TxnError>> {
+fn not_coordinator<T: Send + 'static>() -> BoxFuture<'static, Result<T, TxnError>> {
     Box::pin(std::future::ready(Err(TxnError::NotCoordinator)))
 }
 
@@ -65,27 +67,27 @@ impl Peers for NoPeers {
     fn undecided(
         &self,
         _: &BTreeSet<ProducerId>,
-    ) -> BoxFuture<'static, Result<Undecided, TxnError>> {
-        Box::pin(std::future::ready(Ok(Undecided::default())))
+    ) -> BoxFuture<'static, Result<PendingMarkerReport, TxnError>> {
+        Box::pin(std::future::ready(Ok(PendingMarkerReport::default())))
     }
 
     fn verify_partitions(
         &self,
         _: &str,
         _: Session,
-        _: &[Named],
+        _: &[RequestedPartition],
     ) -> BoxFuture<'static, Result<Verified, TxnError>> {
-        nobody()
+        not_coordinator()
     }
 
     fn add_partitions(
         &self,
         _: &str,
         _: Session,
-        _: &[Named],
+        _: &[RequestedPartition],
         _: Option<&Client>,
     ) -> BoxFuture<'static, Result<Added, TxnError>> {
-        nobody()
+        not_coordinator()
     }
 
     fn verify_group(
@@ -94,7 +96,7 @@ impl Peers for NoPeers {
         _: Session,
         _: &str,
     ) -> BoxFuture<'static, Result<Option<u64>, TxnError>> {
-        nobody()
+        not_coordinator()
     }
 
     fn add_groups(
@@ -104,25 +106,25 @@ impl Peers for NoPeers {
         _: &Arc<str>,
         _: Option<&Client>,
     ) -> BoxFuture<'static, Result<Added, TxnError>> {
-        nobody()
+        not_coordinator()
     }
 }
 
 /// The coordinator of a transactional id, wherever it is.
 #[derive(Debug)]
 pub struct Coordinators {
-    here: Txns,
+    local: Txns,
     peers: Arc<dyn Peers>,
 }
 
 impl Coordinators {
-    pub(super) fn new(here: Txns, peers: Arc<dyn Peers>) -> Self {
-        Self { here, peers }
+    pub(super) fn new(local: Txns, peers: Arc<dyn Peers>) -> Self {
+        Self { local, peers }
     }
 
     /// The local coordinator.
-    pub(super) fn here(&self) -> &Txns {
-        &self.here
+    pub(super) fn local(&self) -> &Txns {
+        &self.local
     }
 
     /// Which of the partitions are not in the open transaction.
@@ -133,14 +135,14 @@ impl Coordinators {
         &self,
         id: &str,
         session: Session,
-        asked: &[Named],
+        partitions: &[RequestedPartition],
     ) -> Result<Verified, TxnError> {
-        match self.here.verify_partitions(id, session, asked).await {
+        match self.local.verify_partitions(id, session, partitions).await {
             Err(TxnError::NotCoordinator) => {
-                let there = self.peers.verify_partitions(id, session, asked);
-                there.await
+                let remote = self.peers.verify_partitions(id, session, partitions);
+                remote.await
             }
-            answer => answer,
+            result => result,
         }
     }
 
@@ -152,17 +154,19 @@ impl Coordinators {
         &self,
         id: &str,
         session: Session,
-        asked: &[Named],
+        partitions: &[RequestedPartition],
         client: Option<&Client>,
     ) -> Result<Added, TxnError> {
         let class = AddClass::Implicit;
-        let here = self.here.add_partitions(id, session, asked, class, client);
-        match here.await {
+        let local = self
+            .local
+            .add_partitions(id, session, partitions, class, client);
+        match local.await {
             Err(TxnError::NotCoordinator) => {
-                let there = self.peers.add_partitions(id, session, asked, client);
-                there.await
+                let remote = self.peers.add_partitions(id, session, partitions, client);
+                remote.await
             }
-            answer => answer,
+            result => result,
         }
     }
 
@@ -176,12 +180,12 @@ impl Coordinators {
         session: Session,
         group: &str,
     ) -> Result<Option<u64>, TxnError> {
-        match self.here.verify_group(id, session, group).await {
+        match self.local.verify_group(id, session, group).await {
             Err(TxnError::NotCoordinator) => {
-                let there = self.peers.verify_group(id, session, group);
-                there.await
+                let remote = self.peers.verify_group(id, session, group);
+                remote.await
             }
-            answer => answer,
+            result => result,
         }
     }
 
@@ -191,19 +195,22 @@ impl Coordinators {
     /// # Errors
     /// As [`Txns::undecided`]. [`TxnError::CoordinatorNotAvailable`] if no broker responds for some
     /// slot, since that slot's decisions are unknown.
-    pub async fn undecided(&self, producers: &BTreeSet<ProducerId>) -> Result<Undecided, TxnError> {
-        let there = if planted(Fault::OthersNotAsked) {
-            Undecided {
-                slots: (0..self.here.slot_count()).collect(),
-                ..Undecided::default()
+    pub async fn undecided(
+        &self,
+        producers: &BTreeSet<ProducerId>,
+    ) -> Result<PendingMarkerReport, TxnError> {
+        let remote = if planted(Fault::OthersNotAsked) {
+            PendingMarkerReport {
+                slots: (0..self.local.slot_count()).collect(),
+                ..PendingMarkerReport::default()
             }
         } else {
             self.peers.undecided(producers).await?
         };
         // Query the local coordinator last, so that its result does not age while peers respond.
-        let here = self.here.undecided(producers).await?;
-        let found = here.and(there);
-        if (0..self.here.slot_count()).any(|slot| !found.slots.contains(&slot)) {
+        let local = self.local.undecided(producers).await?;
+        let found = local.and(remote);
+        if (0..self.local.slot_count()).any(|slot| !found.slots.contains(&slot)) {
             return Err(TxnError::CoordinatorNotAvailable);
         }
         Ok(found)
@@ -221,13 +228,13 @@ impl Coordinators {
         client: Option<&Client>,
     ) -> Result<Added, TxnError> {
         let class = AddClass::Implicit;
-        let here = self.here.add_groups(id, session, group, class, client);
-        match here.await {
+        let local = self.local.add_groups(id, session, group, class, client);
+        match local.await {
             Err(TxnError::NotCoordinator) => {
-                let there = self.peers.add_groups(id, session, group, client);
-                there.await
+                let remote = self.peers.add_groups(id, session, group, client);
+                remote.await
             }
-            answer => answer,
+            result => result,
         }
     }
 }

@@ -143,7 +143,7 @@ impl Routing<'_> {
 
     /// Whether a requested replica assignment is valid: distinct brokers, live or virtual, with at
     /// least one live. The assignment does not affect the actual placement.
-    pub(crate) fn can_place(&self, asked: &[BrokerId]) -> bool {
+    pub(crate) fn can_place(&self, requested: &[BrokerId]) -> bool {
         let known: Vec<_> = self
             .live
             .iter()
@@ -151,11 +151,11 @@ impl Routing<'_> {
             .chain(self.virtual_ids())
             .collect();
         // The client controls the length, so check it before the quadratic comparison.
-        asked.len() <= known.len()
-            && asked.iter().any(|id| self.live.contains(id))
+        requested.len() <= known.len()
+            && requested.iter().any(|id| self.live.contains(id))
             && (0..)
-                .zip(asked)
-                .all(|(n, id)| known.contains(id) && !asked[..n].contains(id))
+                .zip(requested)
+                .all(|(n, id)| known.contains(id) && !requested[..n].contains(id))
     }
 
     fn virtual_ids(&self) -> impl Iterator<Item = BrokerId> {
@@ -164,7 +164,7 @@ impl Routing<'_> {
     }
 
     /// The error message for an assignment that [`can_place`](Self::can_place) rejects.
-    pub(crate) fn placement_refusal(&self) -> String {
+    pub(crate) fn placement_error(&self) -> String {
         match (&self.live[..], self.virtual_ids().last()) {
             ([only], None) => {
                 format!(

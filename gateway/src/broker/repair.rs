@@ -8,23 +8,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use store_adapter::ids::ShardId;
-use store_adapter::runtime::{BoxFuture, Told};
+use store_adapter::runtime::{BoxFuture, LogLimiter};
 use store_adapter::store::{ShardInfo, StoreError};
 
 use super::Broker;
-use super::alter::BROKER_KEPT;
-use super::hosted::KEPT;
+use super::alter::INVALID_BROKER_CONFIG;
+use super::hosted::INVALID_TOPIC_CONFIG;
 use crate::partition::AppendError;
 
 /// Interval between checks while nothing is known to be offline.
-const LOOK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Bounds of the retry backoff.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// The health of this broker's shards and partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Condition {
+pub struct StorageHealth {
     /// Partitions that this broker leads.
     pub partitions: usize,
     /// Partitions that are offline.
@@ -60,41 +60,50 @@ pub fn report_opened(opened: &ShardInfo) {
 
 impl Broker {
     /// Describes the invalid broker configs, or else those of the first topic that has any.
-    fn refused_configs(&self) -> Option<String> {
+    fn invalid_configs(&self) -> Option<String> {
         let defaults = self.topic_defaults();
-        if !defaults.refused.is_empty() {
-            return Some(format!("{}; {BROKER_KEPT}", defaults.refused.join("; ")));
+        if !defaults.config_errors.is_empty() {
+            return Some(format!(
+                "{}; {INVALID_BROKER_CONFIG}",
+                defaults.config_errors.join("; ")
+            ));
         }
         let topics = self.topics();
-        let mut refused = topics.iter().filter(|topic| !topic.refused.is_empty());
-        let first = refused.next()?;
-        let why = first.refused.join("; ");
-        let others = match refused.count() {
+        let mut invalid = topics
+            .iter()
+            .filter(|topic| !topic.config_errors.is_empty());
+        let first = invalid.next()?;
+        let why = first.config_errors.join("; ");
+        let others = match invalid.count() {
             0 => String::new(),
             others => format!("; other topics affected: {others}"),
         };
-        Some(format!("{}: {why}; {KEPT}{others}", first.name))
+        Some(format!(
+            "{}: {why}; {INVALID_TOPIC_CONFIG}{others}",
+            first.name
+        ))
     }
 
     /// Reports the health of shards and partitions, without I/O.
-    pub fn condition(&self) -> Condition {
-        let mut condition = Condition::default();
+    pub fn condition(&self) -> StorageHealth {
+        let mut condition = StorageHealth::default();
         for shard in self.hosted.shards().into_keys() {
             condition.shards += 1;
             if let Err(error) = self.store.check_shard(shard) {
                 condition.closed.push(format!("shard {}: {error}", shard.0));
             }
         }
-        condition.refused = self.refused_configs();
+        condition.refused = self.invalid_configs();
         let partitions = self.hosted.partitions().into_iter();
-        for partition in partitions.filter(|partition| partition.elsewhere().is_none()) {
+        for partition in partitions.filter(|partition| partition.not_leader_error().is_none()) {
             condition.partitions += 1;
             let number = partition.id().partition;
             let missing = partition.missing();
             if missing > 0 {
                 condition.cut += 1;
-                let lacks = || format!("{}-{number} lost {missing} offsets", partition.topic());
-                condition.cut_example.get_or_insert_with(lacks);
+                let describe_loss =
+                    || format!("{}-{number} lost {missing} offsets", partition.topic());
+                condition.cut_example.get_or_insert_with(describe_loss);
             }
             if let Some(reason) = partition.unavailable() {
                 condition.offline += 1;
@@ -110,24 +119,24 @@ impl Broker {
         let (repair, stopping) = (self.repair.clone(), self.stopping.clone());
         let clock = self.env.clock.clone();
         let task: BoxFuture<'static, ()> = Box::pin(async move {
-            let mut failing: Option<Duration> = None;
-            let mut told = BTreeMap::new();
+            let mut backoff: Option<Duration> = None;
+            let mut log_limiters = BTreeMap::new();
             loop {
-                let wait = failing.unwrap_or(LOOK);
+                let wait = backoff.unwrap_or(CHECK_INTERVAL);
                 tokio::select! {
                     biased;
                     () = stopping.cancelled() => return,
                     () = clock.sleep(wait) => {}
-                    () = repair.notified(), if failing.is_none() => {}
+                    () = repair.notified(), if backoff.is_none() => {}
                 }
                 let Some(broker) = broker.upgrade() else {
                     return;
                 };
-                failing = match broker.repair(&mut told).await {
+                backoff = match broker.repair(&mut log_limiters).await {
                     Ok(()) => None,
                     Err(error) => {
                         tracing::debug!(%error, "failed to reopen storage; retrying");
-                        let next = failing.map_or(RETRY_MIN, |last| last * 2);
+                        let next = backoff.map_or(RETRY_MIN, |last| last * 2);
                         Some(next.min(RETRY_MAX))
                     }
                 };
@@ -137,14 +146,17 @@ impl Broker {
     }
 
     /// Tries once to reopen each shard and partition that has a transient error.
-    async fn repair(&self, told: &mut BTreeMap<ShardId, Told>) -> Result<(), StoreError> {
+    async fn repair(
+        &self,
+        log_limiters: &mut BTreeMap<ShardId, LogLimiter>,
+    ) -> Result<(), StoreError> {
         // The lock prevents recreating the logs of a topic that is being deleted.
         let _one_at_a_time = self.hosted.changing.lock().await;
-        let mut outcome = self.repair_shards(told).await;
+        let mut outcome = self.repair_shards(log_limiters).await;
         for topic in self.topics() {
             for (partition, shard) in topic.partitions.iter().zip(&topic.shards) {
                 let closed = partition.unavailable();
-                if !closed.as_ref().is_some_and(AppendError::may_pass) {
+                if !closed.as_ref().is_some_and(AppendError::is_transient) {
                     continue;
                 }
                 let opened = match self.store.check_shard(*shard) {
@@ -166,19 +178,22 @@ impl Broker {
         outcome
     }
 
-    async fn repair_shards(&self, told: &mut BTreeMap<ShardId, Told>) -> Result<(), StoreError> {
+    async fn repair_shards(
+        &self,
+        log_limiters: &mut BTreeMap<ShardId, LogLimiter>,
+    ) -> Result<(), StoreError> {
         let mut outcome = Ok(());
         for (shard, owner) in self.hosted.shards() {
             let Err(error) = self.store.check_shard(shard) else {
                 continue;
             };
-            if !AppendError::from(error).may_pass() {
+            if !AppendError::from(error).is_transient() {
                 continue;
             }
             match self.store.open_shard(shard, owner).await {
                 Ok(opened) => {
                     tracing::info!(shard = shard.0, "reopened shard");
-                    told.remove(&shard);
+                    log_limiters.remove(&shard);
                     report_opened(&opened);
                 }
                 Err(error) => {
@@ -187,7 +202,9 @@ impl Broker {
                     let known = self.store.check_shard(shard).err();
                     let known = known.filter(|_| error == StoreError::Fenced);
                     let cause = known.as_ref().unwrap_or(&error);
-                    log_not_opened(shard, cause, || told.entry(shard).or_default().is_due(now));
+                    log_reopen_failure(shard, cause, || {
+                        log_limiters.entry(shard).or_default().is_due(now)
+                    });
                     outcome = outcome.and(Err(error));
                 }
             }
@@ -196,7 +213,7 @@ impl Broker {
     }
 }
 
-fn log_not_opened(shard: ShardId, error: &StoreError, due: impl FnOnce() -> bool) {
+fn log_reopen_failure(shard: ShardId, error: &StoreError, due: impl FnOnce() -> bool) {
     // A full disk is logged once, where it is detected.
     if !matches!(error, StoreError::Full { .. }) && due() {
         tracing::warn!(shard = shard.0, %error, "failed to reopen shard; retrying");

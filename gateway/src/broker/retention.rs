@@ -32,22 +32,26 @@ impl Broker {
                     continue;
                 }
                 for topic in broker.topics() {
-                    broker.retain(&topic).await;
+                    broker.apply_topic_retention(&topic).await;
                 }
             }
         });
         drop(self.env.runtime.spawn("retention", task));
     }
 
-    async fn retain(&self, topic: &HostedTopic) {
-        for partition in topic.partitions.iter().filter(|p| p.elsewhere().is_none()) {
+    async fn apply_topic_retention(&self, topic: &HostedTopic) {
+        for partition in topic
+            .partitions
+            .iter()
+            .filter(|p| p.not_leader_error().is_none())
+        {
             if self.stopping.is_cancelled() {
                 return;
             }
             // Reread the configs for each partition: a pass can be slow, and must respect a change
             // that was acknowledged in the meantime.
             let topic = self.topic_by_id(topic.id);
-            let reclaimed = topic.filter(|topic| topic.rules.delete && topic.reclaims());
+            let reclaimed = topic.filter(|topic| topic.rules.delete && topic.may_delete_records());
             let Some(topic) = reclaimed else {
                 return;
             };

@@ -5,26 +5,26 @@ use std::time::Duration;
 
 /// No snapshot is started after this long. Skipping one loses no data: the next startup replays
 /// more of the log.
-const BEGUN_FOR: Duration = Duration::from_secs(5);
+const SNAPSHOT_TIME_LIMIT: Duration = Duration::from_secs(5);
 
 /// Writes the entries with the most unsaved bytes first. Returns how many were skipped at the
 /// deadline.
-pub(super) async fn most_first<T>(
+pub(super) async fn write_largest_first<T>(
     mut changed: Vec<(u64, T)>,
     write: impl AsyncFn(T),
     now: impl Fn() -> Duration,
 ) -> usize {
     changed.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
-    let ends = now().saturating_add(BEGUN_FOR);
-    let mut left = changed.len();
+    let deadline = now().saturating_add(SNAPSHOT_TIME_LIMIT);
+    let mut skipped = changed.len();
     for (_, one) in changed {
-        if now() >= ends {
+        if now() >= deadline {
             break;
         }
         write(one).await;
-        left -= 1;
+        skipped -= 1;
     }
-    left
+    skipped
 }
 
 #[cfg(test)]
@@ -40,12 +40,12 @@ mod tests {
             now.set(now.get() + Duration::from_millis(takes_ms));
             done.borrow_mut().push(name);
         };
-        let left = most_first(changed.to_vec(), write, || now.get()).await;
-        (done.into_inner(), left)
+        let skipped = write_largest_first(changed.to_vec(), write, || now.get()).await;
+        (done.into_inner(), skipped)
     }
 
     #[tokio::test]
-    async fn the_most_is_written_first_until_time_is_up() {
+    async fn largest_snapshots_are_written_first_until_the_deadline() {
         let changed = [(1, "little"), (30, "most"), (20, "more"), (2, "some")];
         let all = vec!["most", "more", "some", "little"];
         assert_eq!(written(&changed, 1249).await, (all, 0));

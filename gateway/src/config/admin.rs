@@ -14,17 +14,17 @@ const ANONYMOUS_ACCESS: &str = "admin.anonymous.access.enable";
 
 /// Reads the admin token from `admin.token.file`. Errors never include the token.
 pub(super) fn token(settings: &Settings) -> Result<Option<Token>, ConfigError> {
-    let refuse = |why: String| settings.refuse(TOKEN_FILE, why);
+    let invalid = |why: String| settings.invalid_value(TOKEN_FILE, why);
     let path = settings.get(TOKEN_FILE).value;
     if path.is_empty() {
         return Ok(None);
     }
     let text = read_text(Path::new(&path), 1)
-        .map_err(|error| refuse(format!("a readable token file; failed to read it: {error}")))?;
+        .map_err(|error| invalid(format!("a readable token file; failed to read it: {error}")))?;
     let token = Token::new(&text);
     token
         .map(Some)
-        .map_err(|why| refuse(format!("a file that contains a valid token; {why}")))
+        .map_err(|why| invalid(format!("a file that contains a valid token; {why}")))
 }
 
 /// Parses whitespace-separated tokens. A word that begins with `#` starts a comment.
@@ -35,15 +35,15 @@ pub(super) fn parse_tokens(text: &str) -> impl Iterator<Item = Result<Token, Str
 }
 
 pub(super) fn address(settings: &Settings, has_token: bool) -> Result<SocketAddr, ConfigError> {
-    let refuse = |why: &str| settings.refuse("admin.listen", why);
+    let invalid = |why: &str| settings.invalid_value("admin.listen", why);
     let text = settings.get("admin.listen").value;
     let address = text
         .to_socket_addrs()
         .ok()
         .and_then(|mut addresses| addresses.next())
-        .ok_or_else(|| refuse("HOST:PORT with a resolvable host"))?;
+        .ok_or_else(|| invalid("HOST:PORT with a resolvable host"))?;
     if !has_token && !address.ip().to_canonical().is_loopback() {
-        return Err(refuse(
+        return Err(invalid(
             "a loopback address, such as 127.0.0.1:9644, because the admin port has no \
              authentication; set --admin-token-file to use another address",
         ));

@@ -21,13 +21,14 @@ impl ClusterConfig {
     pub(crate) fn new(settings: &Settings) -> Result<Self, ConfigError> {
         let endpoint = |key| match settings.get(key).value.as_str() {
             "" => Ok(None),
-            text => (host_port(text).map(Some)).ok_or_else(|| settings.refuse(key, "HOST:PORT")),
+            text => {
+                (host_port(text).map(Some)).ok_or_else(|| settings.invalid_value(key, "HOST:PORT"))
+            }
         };
         let peer_advertised = endpoint("peer.advertised")?;
         if peer_advertised.as_ref().is_some_and(Endpoint::is_wildcard) {
-            return Err(
-                settings.refuse("peer.advertised", "an address that other brokers can reach")
-            );
+            return Err(settings
+                .invalid_value("peer.advertised", "an address that other brokers can reach"));
         }
         let heartbeat_interval = interval(settings, "broker.heartbeat.interval.ms")?;
         let session_timeout = interval(settings, "broker.session.timeout.ms")?;

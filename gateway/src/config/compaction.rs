@@ -17,20 +17,20 @@ pub(super) fn rules(settings: &Settings) -> Result<CompactionRules, ConfigError>
     let min_dirty_ratio = millionths(&settings.get(ratio).value);
     let rules = CompactionRules {
         min_dirty_ratio: min_dirty_ratio
-            .ok_or_else(|| settings.refuse(ratio, "a number from 0 to 1"))?,
+            .ok_or_else(|| settings.invalid_value(ratio, "a number from 0 to 1"))?,
         min_lag_ms: settings.number("log.cleaner.min.compaction.lag.ms")?,
         max_lag_ms: settings.number("log.cleaner.max.compaction.lag.ms")?,
         delete_retention_ms: settings.number("log.cleaner.delete.retention.ms")?,
     };
     if rules.min_lag_ms > rules.max_lag_ms {
         let allowed = "at least log.cleaner.min.compaction.lag.ms";
-        return Err(settings.refuse("log.cleaner.max.compaction.lag.ms", allowed));
+        return Err(settings.invalid_value("log.cleaner.max.compaction.lag.ms", allowed));
     }
     Ok(rules)
 }
 
 /// Whether `log.cleanup.policy` contains `policy`.
-pub(super) fn has(settings: &Settings, policy: &str) -> bool {
+pub(super) fn has_policy(settings: &Settings, policy: &str) -> bool {
     let policies = settings.get("log.cleanup.policy").value;
     policies.split(',').any(|one| one.trim() == policy)
 }
@@ -42,7 +42,7 @@ pub(super) fn has(settings: &Settings, policy: &str) -> bool {
 pub(super) fn cleaner(settings: &Settings) -> Result<CleanerConfig, ConfigError> {
     let name = "log.cleaner.io.max.bytes.per.second";
     let rate = settings.get(name).value.parse::<f64>();
-    let rate = rate.map_err(|_| settings.refuse(name, "a number"))?;
+    let rate = rate.map_err(|_| settings.invalid_value(name, "a number"))?;
     #[allow(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
     use crate::config::Origin;
 
-    fn of(given: &[(&str, &str)]) -> Settings {
+    fn settings_with(given: &[(&str, &str)]) -> Settings {
         let mut settings = Settings::default();
         for (name, value) in given {
             settings.set(name, value, Origin::Library);
@@ -72,8 +72,8 @@ mod tests {
 
     #[test]
     fn the_defaults_are_kafkas() {
-        assert_eq!(rules(&of(&[])), Ok(CompactionRules::default()));
-        let cleaner = cleaner(&of(&[])).unwrap();
+        assert_eq!(rules(&settings_with(&[])), Ok(CompactionRules::default()));
+        let cleaner = cleaner(&settings_with(&[])).unwrap();
         assert!(cleaner.enable);
         assert_eq!(cleaner.backoff, Duration::from_secs(15));
         assert_eq!(cleaner.dedupe_bytes, 128 << 20);
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn every_key_sets_its_rule() {
-        let rules = rules(&of(&[
+        let rules = rules(&settings_with(&[
             ("log.cleaner.min.cleanable.ratio", "0.25"),
             ("log.cleaner.min.compaction.lag.ms", "1"),
             ("log.cleaner.max.compaction.lag.ms", "2"),
@@ -95,7 +95,7 @@ mod tests {
             delete_retention_ms: 3,
         };
         assert_eq!(rules, Ok(expected));
-        let cleaner = cleaner(&of(&[
+        let cleaner = cleaner(&settings_with(&[
             ("log.cleaner.enable", "false"),
             ("log.cleaner.backoff.ms", "5"),
             ("log.cleaner.dedupe.buffer.size", "2097152"),
@@ -112,15 +112,15 @@ mod tests {
             ("compact,delete", true, true),
             ("", false, false),
         ] {
-            let settings = of(&[("log.cleanup.policy", given)]);
+            let settings = settings_with(&[("log.cleanup.policy", given)]);
             assert_eq!(settings.check(), Ok(()), "{given}");
-            assert_eq!(has(&settings, "compact"), compact, "{given}");
-            assert_eq!(has(&settings, "delete"), delete, "{given}");
+            assert_eq!(has_policy(&settings, "compact"), compact, "{given}");
+            assert_eq!(has_policy(&settings, "delete"), delete, "{given}");
         }
     }
 
     #[test]
-    fn what_kafka_refuses_is_refused() {
+    fn values_that_kafka_rejects_are_rejected() {
         for (name, value) in [
             ("log.cleaner.min.cleanable.ratio", "1.1"),
             ("log.cleaner.min.cleanable.ratio", "NaN"),
@@ -131,12 +131,15 @@ mod tests {
             ("log.cleaner.io.max.bytes.per.second", "NaN"),
             ("log.cleanup.policy", "sweep"),
         ] {
-            assert!(of(&[(name, value)]).check().is_err(), "{name}={value}");
+            assert!(
+                settings_with(&[(name, value)]).check().is_err(),
+                "{name}={value}"
+            );
         }
         let crossed = [
             ("log.cleaner.min.compaction.lag.ms", "3"),
             ("log.cleaner.max.compaction.lag.ms", "2"),
         ];
-        assert!(rules(&of(&crossed)).is_err());
+        assert!(rules(&settings_with(&crossed)).is_err());
     }
 }

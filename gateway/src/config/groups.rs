@@ -19,7 +19,7 @@ pub(super) fn groups(settings: &Settings) -> Result<GroupConfig, ConfigError> {
     let max_session_timeout_ms = settings.number("group.max.session.timeout.ms")?;
     if min_session_timeout_ms > max_session_timeout_ms {
         let allowed = "at least group.min.session.timeout.ms";
-        return Err(settings.refuse("group.max.session.timeout.ms", allowed));
+        return Err(settings.invalid_value("group.max.session.timeout.ms", allowed));
     }
     Ok(GroupConfig {
         classic: ClassicConfig {
@@ -52,20 +52,23 @@ pub(crate) fn version_max(settings: &Settings) -> i16 {
 pub(crate) fn consumer(settings: &Settings) -> Result<ConsumerConfig, ConfigError> {
     let known = ["classic", "consumer", "share", "streams"];
     if entries(&settings.get(PROTOCOLS).value).any(|it| !known.contains(&&*it.to_lowercase())) {
-        return Err(settings.refuse(PROTOCOLS, "a list of classic, consumer, share and streams"));
+        return Err(
+            settings.invalid_value(PROTOCOLS, "a list of classic, consumer, share and streams")
+        );
     }
     let mut config = ConsumerConfig::default();
     let mut values = config.timing.values();
-    for (place, name) in Timing::CONFIGS.into_iter().enumerate() {
+    for (index, name) in Timing::CONFIGS.into_iter().enumerate() {
         let [key, min, max] = broker_keys(name);
-        config.bounds[place] = settings.number(&min)?..=settings.number(&max)?;
-        values[place] = settings.number(&key)?;
-        check_bounds(&config, place, values[place]).map_err(|it| settings.refuse(&key, it))?;
+        config.bounds[index] = settings.number(&min)?..=settings.number(&max)?;
+        values[index] = settings.number(&key)?;
+        check_bounds(&config, index, values[index])
+            .map_err(|it| settings.invalid_value(&key, it))?;
     }
     config.timing = values.into();
     if config.timing.heartbeat_interval_ms >= config.timing.session_timeout_ms {
         let allowed = "less than group.consumer.session.timeout.ms";
-        return Err(settings.refuse("group.consumer.heartbeat.interval.ms", allowed));
+        return Err(settings.invalid_value("group.consumer.heartbeat.interval.ms", allowed));
     }
     config.max_size = settings.number("group.consumer.max.size")?;
     config.regex_refresh_ms = settings.number("group.consumer.regex.refresh.interval.ms")?;
@@ -75,11 +78,15 @@ pub(crate) fn consumer(settings: &Settings) -> Result<ConsumerConfig, ConfigErro
         "upgrade" => (true, false),
         "downgrade" => (false, true),
         "disabled" => (false, false),
-        _ => return Err(settings.refuse(policy, "bidirectional, upgrade, downgrade or disabled")),
+        _ => {
+            return Err(
+                settings.invalid_value(policy, "bidirectional, upgrade, downgrade or disabled")
+            );
+        }
     };
     let names = settings.get(ASSIGNORS).value;
     if entries(&names).any(|it| assignor(it).is_none() && !it.contains('.')) {
-        return Err(settings.refuse(ASSIGNORS, "a list of uniform and range"));
+        return Err(settings.invalid_value(ASSIGNORS, "a list of uniform and range"));
     }
     let assignors: Vec<_> = entries(&names).filter_map(assignor).collect();
     if !assignors.is_empty() {
@@ -103,10 +110,10 @@ pub(crate) fn check_group(
     configs: &BTreeMap<String, String>,
 ) -> Result<(), String> {
     for (name, value) in configs {
-        let place = Timing::CONFIGS.iter().position(|it| it == name);
-        let place = place.ok_or_else(|| format!("Unknown group config name: {name:.300}"))?;
+        let index = Timing::CONFIGS.iter().position(|it| it == name);
+        let index = index.ok_or_else(|| format!("Unknown group config name: {name:.300}"))?;
         let number = value.trim().parse().unwrap_or(u32::MAX);
-        check_bounds(config, place, number).map_err(|it| format!("{name} must be {it}"))?;
+        check_bounds(config, index, number).map_err(|it| format!("{name} must be {it}"))?;
     }
     let timing = config.timing_of(configs);
     let [session, heartbeat, _] = Timing::CONFIGS;
@@ -122,8 +129,8 @@ pub(crate) fn broker_keys(name: &str) -> [String; 3] {
 }
 
 /// The error completes "must be".
-fn check_bounds(config: &ConsumerConfig, place: usize, value: u32) -> Result<(), String> {
-    let (bounds, [_, min, max]) = (&config.bounds[place], broker_keys(Timing::CONFIGS[place]));
+fn check_bounds(config: &ConsumerConfig, index: usize, value: u32) -> Result<(), String> {
+    let (bounds, [_, min, max]) = (&config.bounds[index], broker_keys(Timing::CONFIGS[index]));
     let (from, to) = (bounds.start(), bounds.end());
     let allowed = || format!("an integer from {from} ({min}) to {to} ({max})");
     bounds.contains(&value).then_some(()).ok_or_else(allowed)
@@ -141,14 +148,14 @@ mod tests {
     use super::*;
     use crate::config::Origin;
 
-    fn with(key: &str, value: &str) -> Settings {
+    fn settings_with(key: &str, value: &str) -> Settings {
         let mut settings = Settings::default();
         settings.set(key, value, Origin::Library);
         settings
     }
 
     #[test]
-    fn a_wrong_value_is_rejected_by_its_key() {
+    fn invalid_value_error_names_its_key() {
         for (key, value) in [
             (PROTOCOLS, "classic,consumr"),
             (ASSIGNORS, "uniform,sticky"),
@@ -156,7 +163,7 @@ mod tests {
             ("group.consumer.session.timeout.ms", "10000"),
             ("group.consumer.assignment.interval.ms", "15001"),
         ] {
-            let error = groups(&with(key, value)).unwrap_err().to_string();
+            let error = groups(&settings_with(key, value)).unwrap_err().to_string();
             assert!(error.contains(key), "{error}");
         }
     }
@@ -164,7 +171,7 @@ mod tests {
     #[test]
     fn assignors_may_be_named_by_class() {
         let classes = "com.example.Own, org.apache.kafka.coordinator.group.assignor.RangeAssignor";
-        let settings = with(ASSIGNORS, classes);
+        let settings = settings_with(ASSIGNORS, classes);
         assert_eq!(consumer(&settings).unwrap().assignors, [Assignor::Range]);
         assert_eq!(warnings(&settings).len(), 1);
     }

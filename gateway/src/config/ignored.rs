@@ -1,7 +1,7 @@
 //! Families of Kafka's keys that have no effect here, and reasons that several keys share.
 
 pub(super) const NO_THREADS: &str = "Fencepost runs one worker thread per CPU core";
-const OWN_FILES: &str = "it applies only to Kafka's log file format";
+const KAFKA_FORMAT_ONLY: &str = "it applies only to Kafka's log file format";
 pub(super) const NO_CLASSES: &str = "Fencepost cannot load Java classes";
 pub(super) const NO_REPLICATION: &str = "Fencepost does not replicate partitions";
 pub(super) const UNSUPPORTED: &str =
@@ -22,9 +22,9 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
         "compaction is a single task that has no I/O buffers",
     ),
     ("log.index.", "Fencepost does not use Kafka's index files"),
-    ("log.preallocate", OWN_FILES),
-    ("log.segment.delete.", OWN_FILES),
-    ("log.dir.failure.", OWN_FILES),
+    ("log.preallocate", KAFKA_FORMAT_ONLY),
+    ("log.segment.delete.", KAFKA_FORMAT_ONLY),
+    ("log.dir.failure.", KAFKA_FORMAT_ONLY),
     ("log.local.retention.", "tiered storage is not supported"),
     (
         "log.message.downconversion.",

@@ -30,41 +30,41 @@ const FORM: &str = "a comma-separated list of NAME://HOST:PORT";
 /// Parses the listeners. `hostname` is advertised in place of an empty host.
 ///
 /// # Errors
-/// The first error that [`judged`] finds.
+/// The first error that [`validate`] finds.
 pub(super) fn listeners(
     settings: &Settings,
     hostname: impl Fn() -> Option<String>,
 ) -> Result<Vec<ListenerConfig>, ConfigError> {
-    let (listeners, wrong) = judged(settings, hostname);
-    wrong.into_iter().next().map_or(Ok(listeners), Err)
+    let (listeners, errors) = validate(settings, hostname);
+    errors.into_iter().next().map_or(Ok(listeners), Err)
 }
 
 /// Validates the listeners, and returns the valid ones and all errors. Like Kafka, it rejects
 /// malformed entries, duplicate names or ports, a name without a security protocol, and an
 /// advertised 0.0.0.0.
-pub(super) fn judged(
+pub(super) fn validate(
     settings: &Settings,
     hostname: impl Fn() -> Option<String>,
 ) -> (Vec<ListenerConfig>, Vec<ConfigError>) {
-    let mut wrong = Vec::new();
-    let dropped = names(&settings.get("controller.listener.names").value);
-    let bound = kept(endpoints(settings, "listeners", &dropped), &mut wrong);
-    let advertised = endpoints(settings, "advertised.listeners", &dropped);
-    let advertised = kept(advertised, &mut wrong);
-    let protocols = kept(protocols(settings), &mut wrong);
-    if bound.is_empty() && wrong.is_empty() {
+    let mut errors = Vec::new();
+    let controllers = names(&settings.get("controller.listener.names").value);
+    let bound = collect_error(endpoints(settings, "listeners", &controllers), &mut errors);
+    let advertised = endpoints(settings, "advertised.listeners", &controllers);
+    let advertised = collect_error(advertised, &mut errors);
+    let protocols = collect_error(protocols(settings), &mut errors);
+    if bound.is_empty() && errors.is_empty() {
         let allowed = format!("{FORM} with at least one non-controller listener");
-        wrong.push(settings.refuse("listeners", allowed));
+        errors.push(settings.invalid_value("listeners", allowed));
     }
-    if !wrong.is_empty() {
-        return (Vec::new(), wrong);
+    if !errors.is_empty() {
+        return (Vec::new(), errors);
     }
-    kept(check_ports(settings, &bound), &mut wrong);
+    collect_error(check_ports(settings, &bound), &mut errors);
     let unknown = advertised
         .iter()
         .filter(|(name, _)| !bound.iter().any(|(known, _)| known == name));
-    wrong.extend(unknown.map(|(name, _)| {
-        settings.refuse(
+    errors.extend(unknown.map(|(name, _)| {
+        settings.invalid_value(
             "advertised.listeners",
             format!("a subset of listeners; {name} is advertised but missing from listeners"),
         )
@@ -72,28 +72,30 @@ pub(super) fn judged(
     let advertised: BTreeMap<_, _> = advertised.into_iter().collect();
     let mut listeners = Vec::new();
     for (name, bind) in bound {
-        let told = advertised.get(&name).cloned();
-        let told = told.unwrap_or_else(|| bind.clone());
-        let is_served = check_protocol(settings, &name, &protocols);
-        match is_served.and_then(|()| reachable(settings, &name, told, &hostname)) {
+        let requested = advertised.get(&name).cloned();
+        let requested = requested.unwrap_or_else(|| bind.clone());
+        let protocol_check = check_protocol(settings, &name, &protocols);
+        match protocol_check
+            .and_then(|()| advertised_endpoint(settings, &name, requested, &hostname))
+        {
             Ok(advertised) => listeners.push(ListenerConfig {
                 name,
                 bind,
                 advertised,
             }),
-            Err(error) => wrong.push(error),
+            Err(error) => errors.push(error),
         }
     }
-    (listeners, wrong)
+    (listeners, errors)
 }
 
 /// Derives `listeners` if `advertised.listeners` has names that the default listeners lack. As in
 /// Confluent's image, each binds its advertised port on all interfaces. A listener advertised on
 /// loopback binds the default listener's host instead, so that it is not exposed by accident.
 pub(super) fn derived(settings: &Settings) -> Option<String> {
-    let dropped = names(&settings.get("controller.listener.names").value);
-    let bound = endpoints(settings, "listeners", &dropped).ok()?;
-    let advertised = endpoints(settings, "advertised.listeners", &dropped).ok()?;
+    let controllers = names(&settings.get("controller.listener.names").value);
+    let bound = endpoints(settings, "listeners", &controllers).ok()?;
+    let advertised = endpoints(settings, "advertised.listeners", &controllers).ok()?;
     let is_bound = |name: &String| bound.iter().any(|(known, _)| known == name);
     if advertised.iter().all(|(name, _)| is_bound(name)) {
         return None;
@@ -113,52 +115,52 @@ pub(super) fn derived(settings: &Settings) -> Option<String> {
     Some(derived.collect::<Vec<_>>().join(","))
 }
 
-/// Returns the value, or adds the error to `wrong` and returns the default.
-fn kept<T: Default>(read: Result<T, ConfigError>, wrong: &mut Vec<ConfigError>) -> T {
+/// Returns the value, or adds the error to `errors` and returns the default.
+fn collect_error<T: Default>(read: Result<T, ConfigError>, errors: &mut Vec<ConfigError>) -> T {
     read.unwrap_or_else(|error| {
-        wrong.push(error);
+        errors.push(error);
         T::default()
     })
 }
 
 /// The address to advertise. An empty host becomes this host's name; 0.0.0.0 is rejected.
-fn reachable(
+fn advertised_endpoint(
     settings: &Settings,
     name: &str,
-    told: Endpoint,
+    requested: Endpoint,
     hostname: impl Fn() -> Option<String>,
 ) -> Result<Endpoint, ConfigError> {
-    let port = told.port;
-    match told.host.as_str() {
+    let port = requested.port;
+    match requested.host.as_str() {
         "0.0.0.0" | "::" | "0:0:0:0:0:0:0:0" => {
             let key = match settings.given("advertised.listeners") {
                 Some(_) => "advertised.listeners",
                 None => "listeners",
             };
-            Err(settings.refuse(
+            Err(settings.invalid_value(
                 key,
                 format!(
                     "an address that clients can connect to, but {name} would advertise {}; set \
                      advertised.listeners={name}://HOST:{port}",
-                    told.host
+                    requested.host
                 ),
             ))
         }
         "" => match hostname() {
             Some(host) => Ok(Endpoint { host, port }),
-            None => Err(settings.refuse(
+            None => Err(settings.invalid_value(
                 "listeners",
                 format!("{name}://HOST:{port} with a host, because this machine has no hostname"),
             )),
         },
-        _ => Ok(told),
+        _ => Ok(requested),
     }
 }
 
 fn endpoints(
     settings: &Settings,
     key: &str,
-    dropped: &BTreeSet<String>,
+    controllers: &BTreeSet<String>,
 ) -> Result<Vec<(String, Endpoint)>, ConfigError> {
     let text = settings.get(key).value;
     let mut endpoints: Vec<(String, Endpoint)> = Vec::new();
@@ -167,13 +169,13 @@ fn endpoints(
         .map(str::trim)
         .filter(|item| !item.is_empty())
     {
-        let (name, endpoint) = endpoint(item).ok_or_else(|| settings.refuse(key, FORM))?;
-        if dropped.contains(&name) {
+        let (name, endpoint) = endpoint(item).ok_or_else(|| settings.invalid_value(key, FORM))?;
+        if controllers.contains(&name) {
             continue;
         }
         if endpoints.iter().any(|(known, _)| *known == name) {
             let allowed = format!("a list with unique listener names; {name} is used twice");
-            return Err(settings.refuse(key, allowed));
+            return Err(settings.invalid_value(key, allowed));
         }
         endpoints.push((name, endpoint));
     }
@@ -214,7 +216,7 @@ fn check_ports(settings: &Settings, bound: &[(String, Endpoint)]) -> Result<(), 
         let mut families = [true, false].into_iter().filter(|v4| is_v4 != Some(!v4));
         if endpoint.port != 0 && !families.all(|v4| taken.insert((endpoint.port, v4))) {
             let allowed = format!("a list with unique ports; {} is used twice", endpoint.port);
-            return Err(settings.refuse("listeners", allowed));
+            return Err(settings.invalid_value("listeners", allowed));
         }
     }
     Ok(())
@@ -241,7 +243,7 @@ pub(super) fn protocols(settings: &Settings) -> Result<BTreeMap<String, String>,
                 name.trim().to_ascii_uppercase(),
                 protocol.trim().to_ascii_uppercase(),
             )),
-            None => Err(settings.refuse(key, "a comma-separated list of NAME:PROTOCOL")),
+            None => Err(settings.invalid_value(key, "a comma-separated list of NAME:PROTOCOL")),
         })
         .collect()
 }
@@ -253,11 +255,11 @@ fn check_protocol(
 ) -> Result<(), ConfigError> {
     match protocols.get(name).map(String::as_str) {
         Some("PLAINTEXT" | "SSL" | "SASL_PLAINTEXT" | "SASL_SSL") => Ok(()),
-        Some(other) => Err(settings.refuse(
+        Some(other) => Err(settings.invalid_value(
             "listener.security.protocol.map",
             format!("a map to PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, but {name} has {other}"),
         )),
-        None => Err(settings.refuse(
+        None => Err(settings.invalid_value(
             "listeners",
             format!(
                 "a list of listeners with known security protocols, but {name} has none; add \

@@ -15,7 +15,8 @@ pub(crate) fn allowed_hosts(settings: &Settings) -> Result<Vec<IpNet>, ConfigErr
     let network = |entry: &str| {
         let address = || entry.parse::<IpAddr>().map(IpNet::from);
         let allowed = "a comma-separated list of IP addresses or CIDR ranges";
-        (entry.parse().or_else(|_| address())).map_err(|_| settings.refuse(HOSTS_CONFIG, allowed))
+        (entry.parse().or_else(|_| address()))
+            .map_err(|_| settings.invalid_value(HOSTS_CONFIG, allowed))
     };
     let list = settings.get(HOSTS_CONFIG).value;
     let entries = list.split(',').map(str::trim);
@@ -35,7 +36,10 @@ pub(crate) fn is_mirror_config(name: &str) -> bool {
 }
 
 /// Carries the mirror configs of a topic over a change, which can only promote a mirror.
-pub(crate) fn keep(before: &Configs, mut after: Configs) -> Result<Configs, String> {
+pub(crate) fn preserve_mirror_configs(
+    before: &Configs,
+    mut after: Configs,
+) -> Result<Configs, String> {
     let source = after.get(SOURCE_CONFIG);
     if source.is_some() && source != before.get(SOURCE_CONFIG) {
         return Err(format!(

@@ -40,15 +40,19 @@ use store_adapter::volume::Reserve;
 pub(crate) use self::cluster::ClusterConfig;
 pub use self::listeners::{Endpoint, ListenerConfig};
 pub use self::properties::parse as parse_properties;
-pub use self::rules::{CompactionRules, RetentionRules, TimestampType, TopicRules, WHOLE};
+pub use self::rules::{CompactionRules, RATIO_ONE, RetentionRules, TimestampType, TopicRules};
 // For the `fencepost` command and the fuzz targets.
 #[doc(hidden)]
 pub use self::security::{jaas, keystore, principal, users};
 pub use self::services::{BrokerConfig, CleanerConfig, Limits, StoreKind};
 pub(crate) use self::settings::check_value;
-pub use self::settings::{ConfigError, Origin, Setting, Settings, Unuse, Unused};
-pub use self::sources::{FileForm, read_environment, read_file};
+pub use self::settings::{ConfigError, Origin, Setting, Settings, Unused, UnusedReason};
+pub use self::sources::{FileFormat, read_environment, read_file};
 pub use self::text::read_text;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{FileFormat as FileForm, RATIO_ONE as WHOLE, UnusedReason as Unuse};
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,7 +120,7 @@ impl Config {
         let millis = |key| settings.number(key).map(Duration::from_millis);
         let cluster_id = settings.get("cluster.id").value;
         if cluster_id.len() > 255 || cluster_id.contains(char::is_control) {
-            return Err(settings.refuse("cluster.id", "at most 255 printable characters"));
+            return Err(settings.invalid_value("cluster.id", "at most 255 printable characters"));
         }
         ClusterConfig::new(settings)?;
         mirror::allowed_hosts(settings)?;
@@ -151,7 +155,7 @@ impl Config {
             limits: Limits {
                 connections: settings.number("max.connections")?,
                 connections_per_ip: settings.number("max.connections.per.ip")?,
-                idle: never(settings, "connections.max.idle.ms")?,
+                idle: timeout_or_unlimited(settings, "connections.max.idle.ms")?,
                 write_stall: millis("connections.write.stall.ms")?,
                 // -1 keeps the OS default.
                 send_buffer: usize::try_from(settings.number::<i64>("socket.send.buffer.bytes")?)
@@ -179,7 +183,7 @@ impl Config {
 
     /// All errors in the listener settings.
     pub fn wrong_listeners(settings: &Settings) -> Vec<ConfigError> {
-        listeners::judged(settings, hostname).1
+        listeners::validate(settings, hostname).1
     }
 
     /// The durability of an acknowledged write: the `flush.policy` in effect, or `memory` for an
@@ -213,7 +217,7 @@ impl Endpoint {
 fn broker(settings: &Settings, log_dir: String) -> Result<BrokerConfig, ConfigError> {
     Ok(BrokerConfig {
         log_dir,
-        settings: Arc::new(retention::shown(settings)?),
+        settings: Arc::new(retention::with_effective_ms(settings)?),
         num_partitions: settings.number("num.partitions")?,
         virtual_replicas: settings.number("virtual.replicas")?,
         auto_create_topics: settings.is("auto.create.topics.enable"),
@@ -234,9 +238,9 @@ fn broker(settings: &Settings, log_dir: String) -> Result<BrokerConfig, ConfigEr
             },
             timestamp_before_max_ms: settings.number("log.message.timestamp.before.max.ms")?,
             timestamp_after_max_ms: settings.number("log.message.timestamp.after.max.ms")?,
-            compact: compaction::has(settings, "compact"),
+            compact: compaction::has_policy(settings, "compact"),
             unpack: settings.get("validate").value == "full",
-            delete: compaction::has(settings, "delete"),
+            delete: compaction::has_policy(settings, "delete"),
             retention: retention::rules(settings)?,
             compaction: compaction::rules(settings)?,
         },
@@ -267,7 +271,7 @@ fn broker(settings: &Settings, log_dir: String) -> Result<BrokerConfig, ConfigEr
 }
 
 /// Reads a timeout in ms, where -1 means that it never expires.
-fn never(settings: &Settings, key: &str) -> Result<Duration, ConfigError> {
+fn timeout_or_unlimited(settings: &Settings, key: &str) -> Result<Duration, ConfigError> {
     let ms = settings.number::<i64>(key)?;
     Ok(u64::try_from(ms).map_or(Duration::MAX, Duration::from_millis))
 }
@@ -281,8 +285,12 @@ fn log_dir(store: &StoreKind, data_dir: &Path) -> String {
     if *store == StoreKind::Memory {
         return "memory:".to_owned();
     }
-    let whole = std::path::absolute(data_dir);
-    whole.as_deref().unwrap_or(data_dir).display().to_string()
+    let absolute = std::path::absolute(data_dir);
+    absolute
+        .as_deref()
+        .unwrap_or(data_dir)
+        .display()
+        .to_string()
 }
 
 /// Reads a memory budget in bytes; -1 and 0 select the key's default.
@@ -292,7 +300,7 @@ fn queued_bytes(settings: &Settings, key: &str) -> Result<usize, ConfigError> {
         bytes if bytes < 1 << 20 => None,
         bytes => usize::try_from(bytes).ok(),
     };
-    bytes.ok_or_else(|| settings.refuse(key, "-1 or at least 1048576"))
+    bytes.ok_or_else(|| settings.invalid_value(key, "-1 or at least 1048576"))
 }
 
 /// This host's name, as the kernel knows it.

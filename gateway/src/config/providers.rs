@@ -33,8 +33,8 @@ impl Providers<'_> {
                 .split_once(':')
                 .filter(|(name, _)| self.is_declared(name))
             {
-                Some((name, place)) => {
-                    let (path, key) = place.split_once(':').unwrap_or(("", place));
+                Some((name, reference)) => {
+                    let (path, key) = reference.split_once(':').unwrap_or(("", reference));
                     out.push_str(&self.look_up(name, path, key)?);
                 }
                 None => out.extend(["${", inside, "}"]),

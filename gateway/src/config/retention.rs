@@ -24,7 +24,7 @@ pub(super) fn rules(settings: &Settings) -> Result<RetentionRules, ConfigError> 
     let (name, retention_ms) =
         first_given(settings, &RETENTION)?.unwrap_or(("log.retention.ms", defaults.retention_ms));
     if retention_ms == 0 {
-        return Err(settings.refuse(name, "-1 (no limit) or at least 1"));
+        return Err(settings.invalid_value(name, "-1 (no limit) or at least 1"));
     }
     let roll = first_given(settings, &ROLL)?;
     Ok(RetentionRules {
@@ -39,17 +39,17 @@ pub(super) fn rules(settings: &Settings) -> Result<RetentionRules, ConfigError> 
 ///
 /// # Errors
 /// If a value is not an integer.
-pub(super) fn shown(settings: &Settings) -> Result<Settings, ConfigError> {
-    let mut shown = settings.clone();
+pub(super) fn with_effective_ms(settings: &Settings) -> Result<Settings, ConfigError> {
+    let mut effective = settings.clone();
     for keys in [&RETENTION[..], &ROLL[..]] {
         if let (Some((finest, _)), Some((name, ms))) = (keys.first(), first_given(settings, keys)?)
             && name != *finest
         {
             let origin = settings.get(name).origin;
-            shown.set(finest, &ms.max(-1).to_string(), origin);
+            effective.set(finest, &ms.max(-1).to_string(), origin);
         }
     }
-    Ok(shown)
+    Ok(effective)
 }
 
 /// The name and value, in ms, of the first of `keys` that is set.
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::config::Origin;
 
-    fn of(given: &[(&str, &str)]) -> Result<RetentionRules, ConfigError> {
+    fn rules_with(given: &[(&str, &str)]) -> Result<RetentionRules, ConfigError> {
         let mut settings = Settings::default();
         for (name, value) in given {
             settings.set(name, value, Origin::Library);
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn the_finer_key_comes_first() {
+    fn key_with_the_finest_unit_wins() {
         let all = [
             ("log.retention.hours", "3"),
             ("log.retention.minutes", "2"),
@@ -98,16 +98,16 @@ mod tests {
                 -1,
             ),
         ] {
-            assert_eq!(of(given).unwrap().retention_ms, ms, "{given:?}");
+            assert_eq!(rules_with(given).unwrap().retention_ms, ms, "{given:?}");
         }
         let roll = [("log.roll.hours", "2"), ("log.roll.ms", "7")];
-        assert_eq!(of(&roll[..1]).unwrap().segment_ms, 7_200_000);
-        assert_eq!(of(&roll).unwrap().segment_ms, 7);
-        assert_eq!(of(&[]), Ok(RetentionRules::default()));
+        assert_eq!(rules_with(&roll[..1]).unwrap().segment_ms, 7_200_000);
+        assert_eq!(rules_with(&roll).unwrap().segment_ms, 7);
+        assert_eq!(rules_with(&[]), Ok(RetentionRules::default()));
     }
 
     #[test]
-    fn what_kafka_refuses_is_refused() {
+    fn values_that_kafka_rejects_are_rejected() {
         for (name, value) in [
             ("log.retention.ms", "0"),
             ("log.retention.minutes", "0"),
@@ -116,10 +116,10 @@ mod tests {
             ("log.roll.ms", "0"),
             ("log.roll.hours", "0"),
         ] {
-            assert!(of(&[(name, value)]).is_err(), "{name}={value}");
+            assert!(rules_with(&[(name, value)]).is_err(), "{name}={value}");
         }
         assert_eq!(
-            of(&[("log.retention.bytes", "-7")])
+            rules_with(&[("log.retention.bytes", "-7")])
                 .unwrap()
                 .retention_bytes,
             -1
@@ -127,11 +127,11 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_shown_the_value_in_force() {
+    fn ms_keys_report_the_effective_value() {
         let mut settings = Settings::default();
         settings.set("log.retention.hours", "1", Origin::Library);
-        let shown = shown(&settings).unwrap();
-        assert_eq!(shown.get("log.retention.ms").value, "3600000");
-        assert_eq!(shown.get("log.roll.ms").value, "604800000");
+        let effective = with_effective_ms(&settings).unwrap();
+        assert_eq!(effective.get("log.retention.ms").value, "3600000");
+        assert_eq!(effective.get("log.roll.ms").value, "604800000");
     }
 }

@@ -35,8 +35,13 @@ pub struct TopicRules {
 
 impl TopicRules {
     /// Whether compressed batches must be decompressed to validate their records.
-    pub fn look_inside(&self) -> bool {
+    pub fn must_decompress(&self) -> bool {
         self.unpack || self.compact
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn look_inside(&self) -> bool {
+        self.must_decompress()
     }
 }
 
@@ -84,7 +89,7 @@ impl Default for RetentionRules {
 }
 
 /// A [`CompactionRules::min_dirty_ratio`] of 1.0, in millionths.
-pub const WHOLE: u32 = 1_000_000;
+pub const RATIO_ONE: u32 = 1_000_000;
 
 /// The compaction configs of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +108,7 @@ impl Default for CompactionRules {
     /// Kafka's defaults.
     fn default() -> Self {
         Self {
-            min_dirty_ratio: WHOLE / 2,
+            min_dirty_ratio: RATIO_ONE / 2,
             min_lag_ms: 0,
             max_lag_ms: i64::MAX,
             delete_retention_ms: 86_400_000,

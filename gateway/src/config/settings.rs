@@ -6,7 +6,7 @@ use std::fmt;
 use super::keys::{self, Key, Kind, kafka, ranges};
 use super::listeners;
 use super::providers::{self, Providers};
-use super::security::{self, Given};
+use super::security::{self, RawSettings};
 use super::store::{Password, hide_password};
 use super::topic_config::keys::ConfigType;
 
@@ -35,7 +35,7 @@ impl Origin {
     }
 
     /// Whether both origins have the same precedence.
-    fn is_beside(&self, other: &Self) -> bool {
+    fn has_same_precedence(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::File(a, _), Self::File(b, _)) => a == b,
             (Self::Environment(a), Self::Environment(b)) => {
@@ -78,19 +78,19 @@ pub struct Unused {
     /// The source that set it.
     pub origin: Origin,
     /// Why it has no effect.
-    pub why: Unuse,
+    pub why: UnusedReason,
 }
 
 /// Why a key has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unuse {
+pub enum UnusedReason {
     /// A Kafka key that Fencepost ignores. The reason completes "ignored because".
     Ignored(&'static str),
     /// An unknown key, with the known key that was probably meant.
     Unknown(Option<&'static str>),
 }
 
-impl fmt::Display for Unuse {
+impl fmt::Display for UnusedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ignored(why) => write!(f, "is ignored because {why}"),
@@ -159,7 +159,7 @@ pub struct Settings {
     providers: BTreeMap<String, String>,
     warnings: Vec<String>,
     pub(super) store_password: Option<Password>,
-    pub(super) security: Given,
+    pub(super) security: RawSettings,
 }
 
 impl Settings {
@@ -172,17 +172,23 @@ impl Settings {
                 return;
             }
         }
-        if Given::takes(name) {
+        if RawSettings::is_security_key(name) {
             self.security.set(name, value, origin.clone());
-            if Given::is_of_listener(name) {
+            if RawSettings::has_listener_prefix(name) {
                 return;
             }
         }
-        let (value, ignored) = (security::shown(name, value), keys::ignored_because(name));
+        let (value, ignored) = (
+            security::mask_secret(name, value),
+            keys::ignored_because(name),
+        );
         if let (Some(key), None) = (keys::find(name), ignored) {
             return self.set_used(key, name, value, origin);
         }
-        let why = ignored.map_or_else(|| Unuse::Unknown(keys::closest(name)), Unuse::Ignored);
+        let why = ignored.map_or_else(
+            || UnusedReason::Unknown(keys::closest(name)),
+            UnusedReason::Ignored,
+        );
         self.warn(name, &origin, why);
         if let Some(key) = kafka::find(name).filter(|key| key.config_type != ConfigType::Password) {
             let value = value.to_owned();
@@ -193,7 +199,7 @@ impl Settings {
     fn set_used(&mut self, key: &Key, name: &str, value: &str, origin: Origin) {
         let nearest = ranges::nearest_supported(key, value);
         if nearest.is_some() {
-            self.warn(name, &origin, Unuse::Ignored(NEAREST_APPLIES));
+            self.warn(name, &origin, UnusedReason::Ignored(NEAREST_APPLIES));
         }
         let mut value = nearest.unwrap_or_else(|| value.to_owned());
         if key.name == "store" {
@@ -203,7 +209,7 @@ impl Settings {
         let named = self.named.get(key.name).map(String::as_str);
         // As in Kafka, `log.dirs` wins over `log.dir` in the same source.
         let is_outranked = (named, name) == (Some("log.dirs"), "log.dir")
-            && self.get(key.name).origin.is_beside(&new.origin);
+            && self.get(key.name).origin.has_same_precedence(&new.origin);
         if !is_outranked {
             if (named, name) != (Some("log.dir"), "log.dirs") {
                 self.note_conflict(key, name, &new.value, &new.origin);
@@ -233,14 +239,15 @@ impl Settings {
         self.security.resolve(|value| providers.resolve(value));
         for (name, setting) in self.given.clone() {
             match providers.resolve(&setting.value) {
-                Err(_) if Given::takes(name) => {}
+                Err(_) if RawSettings::is_security_key(name) => {}
                 Ok(value) if value == setting.value => {}
                 Ok(value) => {
                     self.given.remove(name);
                     self.set(name, &value, setting.origin);
                 }
                 Err(why) => {
-                    let error = self.refuse(name, format!("a resolvable placeholder; {why}"));
+                    let error =
+                        self.invalid_value(name, format!("a resolvable placeholder; {why}"));
                     self.given.remove(name);
                     self.conflicts.push(error);
                 }
@@ -268,7 +275,7 @@ impl Settings {
         else {
             return;
         };
-        if named != name && before.value != value && before.origin.is_beside(origin) {
+        if named != name && before.value != value && before.origin.has_same_precedence(origin) {
             self.conflicts.push(ConfigError::Value {
                 key: name.to_owned(),
                 value: value.to_owned(),
@@ -278,7 +285,7 @@ impl Settings {
         }
     }
 
-    fn warn(&mut self, name: &str, origin: &Origin, why: Unuse) {
+    fn warn(&mut self, name: &str, origin: &Origin, why: UnusedReason) {
         let unused = Unused {
             name: name.to_owned(),
             origin: origin.clone(),
@@ -313,7 +320,7 @@ impl Settings {
 
     /// The TLS and SASL keys that were set with a listener prefix. Secrets are masked.
     pub fn of_listeners(&self) -> impl Iterator<Item = (&str, Setting)> {
-        self.security.of_listeners()
+        self.security.listener_settings()
     }
 
     /// Warnings for the user, without duplicates.
@@ -345,7 +352,7 @@ impl Settings {
     /// The errors of all invalid values, conflicting aliases and unresolved placeholders.
     pub fn wrong(&self) -> impl Iterator<Item = ConfigError> {
         let given = self.given.iter();
-        let wrong = given.filter_map(|(name, setting)| check(keys::find(name)?, setting).err());
+        let invalid = given.filter_map(|(name, setting)| check(keys::find(name)?, setting).err());
         let ignored = self.ignored.iter().filter_map(|(name, setting)| {
             Some(ConfigError::Value {
                 allowed: ranges::check_ignored(name, &setting.value).err()?,
@@ -354,7 +361,7 @@ impl Settings {
                 origin: setting.origin.clone(),
             })
         });
-        wrong.chain(ignored).chain(self.conflicts.iter().cloned())
+        invalid.chain(ignored).chain(self.conflicts.iter().cloned())
     }
 
     /// Parses a value as an integer. [`Self::check`] validates the key's own range.
@@ -366,7 +373,7 @@ impl Settings {
         let number = setting.value.parse::<i64>().ok();
         number
             .and_then(|number| T::try_from(number).ok())
-            .ok_or_else(|| self.refuse(name, "an integer"))
+            .ok_or_else(|| self.invalid_value(name, "an integer"))
     }
 
     /// Whether a value is `true`.
@@ -375,7 +382,7 @@ impl Settings {
     }
 
     /// The error for the value of a key. `allowed` completes "must be".
-    pub fn refuse(&self, name: &str, allowed: impl Into<String>) -> ConfigError {
+    pub fn invalid_value(&self, name: &str, allowed: impl Into<String>) -> ConfigError {
         let Setting { value, origin } = self.get(name);
         ConfigError::Value {
             key: name.to_owned(),
@@ -383,6 +390,11 @@ impl Settings {
             origin,
             allowed: allowed.into(),
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn refuse(&self, name: &str, allowed: impl Into<String>) -> ConfigError {
+        self.invalid_value(name, allowed)
     }
 }
 

@@ -31,14 +31,14 @@ const IMAGE_VARIABLES: &[&str] = &[
 
 /// The format of a configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FileForm {
+pub enum FileFormat {
     /// Java's properties.
     Properties,
     /// TOML.
     Toml,
 }
 
-impl FileForm {
+impl FileFormat {
     /// Picks the format by extension: Java properties for `.properties`, otherwise TOML.
     pub fn of(path: &Path) -> Self {
         let extension = path.extension();
@@ -54,14 +54,18 @@ impl FileForm {
 ///
 /// # Errors
 /// If the file is unreadable or malformed.
-pub fn read_file(settings: &mut Settings, path: &Path, form: FileForm) -> Result<(), ConfigError> {
+pub fn read_file(
+    settings: &mut Settings,
+    path: &Path,
+    form: FileFormat,
+) -> Result<(), ConfigError> {
     let fail = |why: String| ConfigError::File {
         path: path.display().to_string(),
         why,
     };
     let text = read_text(path, FILE_MIB_MAX).map_err(|error| fail(error.to_string()))?;
     let name = path.display().to_string();
-    if form == FileForm::Properties {
+    if form == FileFormat::Properties {
         let mut entries = properties::parse(&text).map_err(fail)?.into_iter();
         while let Some((line, key, value)) = entries.next() {
             // Without backslashes, the lines of a private key would be shown as unknown keys.
@@ -132,10 +136,10 @@ fn key_of_variable(rest: &str) -> String {
 /// Nested tables become dotted names, lists become values with commas.
 fn flatten(table: &toml::Table) -> Result<Vec<(String, String)>, String> {
     let mut flat = Vec::new();
-    let mut open: Vec<(String, &toml::Value)> = top(table, "");
-    while let Some((name, value)) = open.pop() {
+    let mut stack: Vec<(String, &toml::Value)> = entries_reversed(table, "");
+    while let Some((name, value)) = stack.pop() {
         match value {
-            toml::Value::Table(inner) => open.extend(top(inner, &format!("{name}."))),
+            toml::Value::Table(inner) => stack.extend(entries_reversed(inner, &format!("{name}."))),
             toml::Value::Array(items) => {
                 let items: Result<Vec<_>, _> =
                     items.iter().map(|item| scalar(&name, item)).collect();
@@ -147,7 +151,7 @@ fn flatten(table: &toml::Table) -> Result<Vec<(String, String)>, String> {
     Ok(flat)
 }
 
-fn top<'a>(table: &'a toml::Table, prefix: &str) -> Vec<(String, &'a toml::Value)> {
+fn entries_reversed<'a>(table: &'a toml::Table, prefix: &str) -> Vec<(String, &'a toml::Value)> {
     let entries = table.iter().rev();
     entries
         .map(|(name, value)| (format!("{prefix}{name}"), value))
@@ -210,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_variables_may_name_sections() {
+    fn fencepost_variables_accept_double_underscore_as_dot() {
         let mut settings = Settings::default();
         let variables = [
             ("FENCEPOST_LOG__DIRS", "/d"),

@@ -69,7 +69,8 @@ fn postgres(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
     let url = format!("{base}?{}{query}", defaults.concat());
     let read = |path: &str| super::read_text(Path::new(path), 1).map_err(|it| it.to_string());
     let config = store_adapter::postgres::PostgresConfig::parse(&url, password.as_deref(), read);
-    let config = config.map_err(|why| settings.refuse("store", format!("a URL in which {why}")))?;
+    let config =
+        config.map_err(|why| settings.invalid_value("store", format!("a URL in which {why}")))?;
     Ok(StoreKind::Remote(store_adapter::server::Server::Postgres(
         Box::new(config),
     )))
@@ -81,7 +82,7 @@ fn s3(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     let config = store_adapter::s3::S3Config::parse(url, variables);
     let config =
-        config.map_err(|why| settings.refuse("store", format!("a URL for which {why}")))?;
+        config.map_err(|why| settings.invalid_value("store", format!("a URL for which {why}")))?;
     Ok(StoreKind::Remote(store_adapter::server::Server::S3(
         Box::new(config),
     )))
@@ -91,7 +92,7 @@ fn s3(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
 pub(super) fn parse(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigError> {
     let dirs = settings.get("log.dirs").value;
     if dirs.is_empty() {
-        return Err(settings.refuse("log.dirs", "a directory path"));
+        return Err(settings.invalid_value("log.dirs", "a directory path"));
     }
     let url = settings.get("store").value;
     #[cfg(feature = "postgres")]
@@ -104,17 +105,17 @@ pub(super) fn parse(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigE
     }
     let stores =
         r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#;
-    let refuse = || settings.refuse("store", stores);
-    let (scheme, rest) = url.split_once(':').ok_or_else(refuse)?;
+    let invalid = || settings.invalid_value("store", stores);
+    let (scheme, rest) = url.split_once(':').ok_or_else(invalid)?;
     let (path, option) = match rest.split_once('?') {
-        Some((path, option)) => (path, option.split_once('=').ok_or_else(refuse)?),
+        Some((path, option)) => (path, option.split_once('=').ok_or_else(invalid)?),
         None => (rest, ("", "")),
     };
     let named = Path::new(path.strip_prefix("//").unwrap_or(path));
     let names_another = !path.is_empty() && named != Path::new(&dirs);
     if scheme == "sled" && names_another && settings.given("log.dirs").is_some() {
         let allowed = format!("\"sled:\" or \"sled:{dirs}\" to match log.dirs");
-        return Err(settings.refuse("store", allowed));
+        return Err(settings.invalid_value("store", allowed));
     }
     let data_dir = if path.is_empty() {
         PathBuf::from(dirs)
@@ -129,9 +130,9 @@ pub(super) fn parse(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigE
         ("memory", "", ("", "")) => StoreKind::Memory,
         ("strict", "", ("", "")) => StoreKind::Strict { uncertain_every: 0 },
         ("strict", "", ("uncertain", every)) => StoreKind::Strict {
-            uncertain_every: every.parse().map_err(|_| refuse())?,
+            uncertain_every: every.parse().map_err(|_| invalid())?,
         },
-        _ => return Err(refuse()),
+        _ => return Err(invalid()),
     };
     Ok((kind, data_dir))
 }

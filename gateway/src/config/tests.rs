@@ -16,7 +16,7 @@ fn config(pairs: &[(&str, &str)]) -> Result<Config, ConfigError> {
 }
 
 #[test]
-fn defaults_are_those_of_kafka_and_design() {
+fn default_config_has_the_documented_values() {
     let config = config(&[]).unwrap();
     assert_eq!(config.broker_id, BrokerId(0));
     assert_eq!(config.listeners[0].bind.host, "127.0.0.1");
@@ -51,7 +51,7 @@ fn defaults_are_those_of_kafka_and_design() {
 }
 
 #[test]
-fn every_default_in_the_table_is_allowed_and_no_name_comes_twice() {
+fn key_table_has_valid_defaults_and_unique_names() {
     let mut names = std::collections::BTreeSet::new();
     for key in keys::all() {
         for name in std::iter::once(&key.name).chain(key.aliases) {
@@ -65,7 +65,7 @@ fn every_default_in_the_table_is_allowed_and_no_name_comes_twice() {
 }
 
 #[test]
-fn wrong_values_say_which_where_and_what_is_allowed() {
+fn invalid_value_error_names_key_origin_and_allowed_values() {
     for (key, value, allowed) in [
         ("num.partitions", "zero", "an integer from 1 to 10000"),
         ("num.partitions", "0", "an integer from 1 to 10000"),
@@ -173,7 +173,7 @@ fn the_store_may_have_an_option() {
 }
 
 #[test]
-fn warnings_name_the_reason_or_the_likely_meaning_once() {
+fn each_unused_key_warns_once_with_a_reason_or_suggestion() {
     let mut settings = Settings::default();
     for _ in 0..2 {
         for key in [
@@ -196,13 +196,13 @@ fn warnings_name_the_reason_or_the_likely_meaning_once() {
 }
 
 #[test]
-fn later_layers_win() {
+fn flags_override_environment_which_overrides_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("server.properties");
     let text = "node.id=1\nnum.partitions=2\nlog.dirs=/file\nfetch.max.bytes=2000\n";
     io::Write::write_all(&mut std::fs::File::create(&file).unwrap(), text.as_bytes()).unwrap();
     let mut settings = Settings::default();
-    read_file(&mut settings, &file, FileForm::of(&file)).unwrap();
+    read_file(&mut settings, &file, FileFormat::of(&file)).unwrap();
     let variables = [
         ("FENCEPOST_NUM_PARTITIONS", "4"),
         ("KAFKA_NUM_PARTITIONS", "3"),
@@ -232,14 +232,14 @@ fn later_layers_win() {
 }
 
 #[test]
-fn files_that_cannot_be_read_say_so() {
+fn missing_or_malformed_file_error_names_path_or_line() {
     let dir = tempfile::tempdir().unwrap();
     let missing = dir.path().join("missing.toml");
-    let error = read_file(&mut Settings::default(), &missing, FileForm::Toml).unwrap_err();
+    let error = read_file(&mut Settings::default(), &missing, FileFormat::Toml).unwrap_err();
     assert!(error.to_string().contains("missing.toml"), "{error}");
     let broken = dir.path().join("broken.toml");
     io::Write::write_all(&mut std::fs::File::create(&broken).unwrap(), b"a = \n").unwrap();
-    let error = read_file(&mut Settings::default(), &broken, FileForm::of(&broken)).unwrap_err();
+    let error = read_file(&mut Settings::default(), &broken, FileFormat::of(&broken)).unwrap_err();
     assert!(error.to_string().contains("line 1"), "{error}");
 }
 
@@ -262,8 +262,8 @@ fn listeners_are_read_as_kafka_does() {
         "IN:PLAINTEXT,OUT:PLAINTEXT",
     );
     type Pairs = &'static [(&'static str, &'static str)];
-    type Told = &'static [(&'static str, &'static str, &'static str)];
-    let cases: &[(Pairs, Told)] = &[
+    type Expected = &'static [(&'static str, &'static str, &'static str)];
+    let cases: &[(Pairs, Expected)] = &[
         (
             &[("listeners", "PLAINTEXT://:9092")],
             &[("PLAINTEXT", ":9092", "host.example:9092")],
@@ -312,7 +312,7 @@ fn listeners_are_read_as_kafka_does() {
 }
 
 #[test]
-fn listeners_that_kafka_refuses_are_refused() {
+fn listeners_that_kafka_rejects_are_rejected() {
     let cases: &[(&[(&str, &str)], &str)] = &[
         (&[("listeners", "9092")], "NAME://HOST:PORT"),
         (&[("listeners", "PLAINTEXT://h:70000")], "NAME://HOST:PORT"),
@@ -358,13 +358,13 @@ fn listeners_that_kafka_refuses_are_refused() {
 }
 
 #[test]
-fn every_wrong_listener_is_named() {
-    let wrong = |pairs: &[(&str, &str)]| {
-        let (_, wrong) = listeners::judged(&settings(pairs), || None);
-        let wrong = wrong.iter().map(ToString::to_string);
-        wrong.collect::<Vec<_>>()
+fn all_listener_errors_are_reported_together() {
+    let errors = |pairs: &[(&str, &str)]| {
+        let (_, errors) = listeners::validate(&settings(pairs), || None);
+        let errors = errors.iter().map(ToString::to_string);
+        errors.collect::<Vec<_>>()
     };
-    let named = wrong(&[
+    let named = errors(&[
         (
             "listeners",
             "SSL://:1,OUT://:2,PLAINTEXT://0.0.0.0:3,HERE://h:2",
@@ -387,13 +387,13 @@ fn every_wrong_listener_is_named() {
     for (error, expected) in named.iter().zip(expected) {
         assert!(error.contains(expected), "{error}");
     }
-    let forms = wrong(&[
+    let forms = errors(&[
         ("listeners", "9092"),
         ("advertised.listeners", "h:9092"),
         ("listener.security.protocol.map", "PLAINTEXT"),
     ]);
     assert_eq!(forms.len(), 3, "{forms:?}");
-    assert_eq!(wrong(&[("listeners", "PLAINTEXT://h:1")]), [""; 0]);
+    assert_eq!(errors(&[("listeners", "PLAINTEXT://h:1")]), [""; 0]);
 }
 
 #[test]
@@ -414,7 +414,7 @@ fn the_configuration_page_is_current() {
 }
 
 #[test]
-fn two_names_of_a_key_must_agree_where_they_stand_beside_each_other() {
+fn aliases_in_the_same_source_must_agree() {
     let error = config(&[("node.id", "1"), ("broker.id", "0")]).unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -431,7 +431,7 @@ fn two_names_of_a_key_must_agree_where_they_stand_beside_each_other() {
 }
 
 #[test]
-fn a_volume_has_fifty_slots() {
+fn transaction_slot_count_other_than_50_warns() {
     let key = "transaction.state.log.num.partitions";
     assert!(config(&[(key, "50")]).unwrap().warnings.is_empty());
     let warnings = config(&[(key, "10")]).unwrap().warnings;
@@ -456,7 +456,7 @@ fn a_value_that_only_kafka_can_use_is_replaced_with_a_warning() {
 }
 
 #[test]
-fn connections_may_be_idle_for_ever() {
+fn idle_timeout_of_minus_one_disables_it() {
     let config = config(&[("connections.max.idle.ms", "-1")]).unwrap();
     assert_eq!(config.limits.idle, Duration::MAX);
 }

@@ -15,7 +15,7 @@ use kafka_protocol::messages::delete_acls_response::{
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::protocol::StrBytes;
 
-use super::shared::failed::{failed, unless_written};
+use super::shared::failed::{failed, or_storage_error};
 use super::text;
 use crate::broker::Broker;
 use crate::protocol::api::{ApiRequest, ApiResponse, Staged};
@@ -71,7 +71,7 @@ pub(crate) fn describe(broker: &Broker, request: kp::DescribeAclsRequest) -> Sta
             let acls: Vec<_> = view.acls.iter().filter(|it| matches(&filter, it)).collect();
             let pattern = |it: &'_ Acl| (it.resource, it.pattern);
             let resources = acls.chunk_by(|a, b| pattern(a) == pattern(b) && a.name == b.name);
-            response.resources = resources.map(described).collect();
+            response.resources = resources.map(describe_resource).collect();
             None
         }
     };
@@ -81,7 +81,7 @@ pub(crate) fn describe(broker: &Broker, request: kp::DescribeAclsRequest) -> Sta
 }
 
 /// The ACLs of one pattern.
-fn described(acls: &[&Acl]) -> DescribeAclsResource {
+fn describe_resource(acls: &[&Acl]) -> DescribeAclsResource {
     let entries = acls.iter().map(|acl| {
         AclDescription::default()
             .with_principal(text(&acl.principal))
@@ -105,8 +105,8 @@ pub(crate) fn change(broker: &Arc<Broker>, request: ApiRequest) -> Staged<ApiRes
             "No Authorizer is configured.",
         ));
     };
-    let asked = request.clone();
-    let edit = move |acls: &mut BTreeSet<Acl>| match &asked {
+    let request_copy = request.clone();
+    let edit = move |acls: &mut BTreeSet<Acl>| match &request_copy {
         ApiRequest::CreateAcls(it) => {
             let results = it.creations.iter().map(|it| create(acls, it)).collect();
             let response = kp::CreateAclsResponse::default().with_results(results);
@@ -120,7 +120,7 @@ pub(crate) fn change(broker: &Arc<Broker>, request: ApiRequest) -> Staged<ApiRes
         other => failed(other, INVALID, "Not a change of ACLs."),
     };
     Staged::Later(Box::pin(async move {
-        unless_written(&request, node.change_acls(edit).await)
+        or_storage_error(&request, node.change_acls(edit).await)
     }))
 }
 

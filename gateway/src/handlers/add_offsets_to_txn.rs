@@ -22,7 +22,7 @@ pub(crate) fn handle(
     let id = txn_request::shared_id(&request.transactional_id);
     let session = txn_request::session(request.producer_id, request.producer_epoch);
     let group = shared_text(&request.group_id);
-    txn_request::begun(async move {
+    txn_request::start(async move {
         let added = if id.is_empty() {
             Err(TxnError::InvalidRequest)
         } else {

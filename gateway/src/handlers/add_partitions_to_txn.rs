@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use coordinator::machine::txn::{
-    AddClass, Added, Client, Named, Session, TopicPartitions, TxnError, partitions_of,
+    AddClass, Added, Client, RequestedPartition, Session, TopicPartitions, TxnError, partitions_of,
 };
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -26,7 +26,7 @@ use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// One transaction's part of the request.
-struct Asked {
+struct TxnRequest {
     id: Arc<str>,
     session: Session,
     class: Class,
@@ -55,14 +55,14 @@ pub(crate) fn handle(
             request.v3_and_below_producer_id,
             request.v3_and_below_producer_epoch,
         );
-        let asked = Asked {
+        let txn = TxnRequest {
             id: txn_request::shared_id(&request.v3_and_below_transactional_id),
             session: txn_request::session(pid, epoch),
             class: Class::Client(context.version),
             topics: request.v3_and_below_topics,
         };
-        return txn_request::begun(async move {
-            let topics = results(&broker, &asked, &client).await;
+        return txn_request::start(async move {
+            let topics = results(&broker, &txn, &client).await;
             let response =
                 AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(topics);
             ApiResponse::AddPartitionsToTxn(Box::new(response))
@@ -73,11 +73,11 @@ pub(crate) fn handle(
         let response = AddPartitionsToTxnResponse::default().with_error_code(code);
         return Staged::Now(ApiResponse::AddPartitionsToTxn(Box::new(response)));
     }
-    txn_request::begun(async move {
+    txn_request::start(async move {
         let mut response = AddPartitionsToTxnResponse::default();
         for transaction in request.transactions {
             let (pid, epoch) = (transaction.producer_id, transaction.producer_epoch);
-            let asked = Asked {
+            let txn = TxnRequest {
                 id: txn_request::shared_id(&transaction.transactional_id),
                 session: txn_request::session(pid, epoch),
                 class: if transaction.verify_only {
@@ -87,9 +87,9 @@ pub(crate) fn handle(
                 },
                 topics: transaction.topics,
             };
-            let topics = results(&broker, &asked, &client).await;
+            let topics = results(&broker, &txn, &client).await;
             let result = AddPartitionsToTxnResult::default()
-                .with_transactional_id(TransactionalId(text(&asked.id)))
+                .with_transactional_id(TransactionalId(text(&txn.id)))
                 .with_topic_results(topics);
             response.results_by_transaction.push(result);
         }
@@ -99,13 +99,13 @@ pub(crate) fn handle(
 
 async fn results(
     broker: &Broker,
-    asked: &Asked,
+    txn: &TxnRequest,
     client: &Client,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    let topics = &asked.topics;
-    let partitions: Vec<Named> = topics
+    let topics = &txn.topics;
+    let partitions: Vec<RequestedPartition> = topics
         .iter()
-        .flat_map(|topic| named(broker, topic))
+        .flat_map(|topic| resolve_partitions(broker, topic))
         .collect();
     if partitions.iter().any(|one| one.topic_id.is_none()) {
         let missing = partitions_of(partitions.iter().filter(|one| one.topic_id.is_none()));
@@ -116,7 +116,7 @@ async fn results(
                 ResponseError::OperationNotAttempted.code()
             }
         };
-        return answer(topics, code);
+        return topic_results(topics, code);
     }
     let is_mirror = |topic: &str| {
         broker
@@ -124,7 +124,7 @@ async fn results(
             .is_some_and(|it| it.is_mirror)
     };
     if topics.iter().any(|topic| is_mirror(&topic.name)) {
-        return answer(topics, |topic, _| {
+        return topic_results(topics, |topic, _| {
             if is_mirror(topic) {
                 ResponseError::PolicyViolation.code()
             } else {
@@ -132,36 +132,36 @@ async fn results(
             }
         });
     }
-    match outside(broker, asked, client, &partitions).await {
-        Ok(outside) => answer(topics, |topic, partition| {
-            if has(&outside, topic, partition) {
+    match add_or_verify(broker, txn, client, &partitions).await {
+        Ok(missing) => topic_results(topics, |topic, partition| {
+            if has(&missing, topic, partition) {
                 ResponseError::TransactionAbortable.code()
             } else {
                 0
             }
         }),
         Err(error) => {
-            let code = match asked.class {
+            let code = match txn.class {
                 Class::Client(_) => error_code::txn(error),
-                Class::Add | Class::Verify => error_code::txn_of_broker(error),
+                Class::Add | Class::Verify => error_code::inter_broker_txn(error),
             };
-            answer(topics, |_, _| code.code())
+            topic_results(topics, |_, _| code.code())
         }
     }
 }
 
 /// Adds or verifies the partitions, and returns those that are not in the transaction.
-async fn outside(
+async fn add_or_verify(
     broker: &Broker,
-    asked: &Asked,
+    txn: &TxnRequest,
     client: &Client,
-    partitions: &[Named],
+    partitions: &[RequestedPartition],
 ) -> Result<TopicPartitions, TxnError> {
-    let (id, session, txns) = (&asked.id, asked.session, broker.txns());
+    let (id, session, txns) = (&txn.id, txn.session, broker.txns());
     if id.is_empty() {
         return Err(TxnError::InvalidRequest);
     }
-    let (class, client) = match asked.class {
+    let (class, client) = match txn.class {
         Class::Verify => {
             let verified = txns.verify_partitions(id, session, partitions).await?;
             return Ok(verified.missing);
@@ -178,16 +178,16 @@ async fn outside(
 }
 
 /// Resolves one topic's partitions. `topic_id` is `None` for a partition that does not exist.
-fn named<'a>(
+fn resolve_partitions<'a>(
     broker: &Broker,
     topic: &'a AddPartitionsToTxnTopic,
-) -> impl Iterator<Item = Named> + use<'a> {
+) -> impl Iterator<Item = RequestedPartition> + use<'a> {
     let hosted = broker.topic_by_name(&topic.name);
     let name = shared_text(&topic.name);
     topic.partitions.iter().map(move |partition| {
         let hosted = hosted.as_ref();
         let hosted = hosted.filter(|hosted| hosted.any_partition(*partition).is_some());
-        Named {
+        RequestedPartition {
             topic: name.clone(),
             topic_id: hosted.map(|hosted| hosted.id),
             partition: *partition,
@@ -201,7 +201,7 @@ fn has(partitions: &TopicPartitions, topic: &str, partition: i32) -> bool {
 }
 
 /// One result for each partition of the request.
-fn answer(
+fn topic_results(
     topics: &[AddPartitionsToTxnTopic],
     code: impl Fn(&str, i32) -> i16,
 ) -> Vec<AddPartitionsToTxnTopicResult> {

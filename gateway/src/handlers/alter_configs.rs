@@ -10,7 +10,7 @@ use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceRespon
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::shared::config_resource::{self, Change, Refusal};
+use super::shared::config_resource::{self, Change, Rejection};
 use super::shared::mirror;
 use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -24,22 +24,22 @@ pub(crate) fn handle(
     Staged::Later(Box::pin(async move {
         let named = request.resources.iter();
         let named = named.map(|one| (one.resource_type, &one.resource_name));
-        let repeated = config_resource::repeated(named);
+        let duplicates = config_resource::duplicates(named);
         let mut response = AlterConfigsResponse::default();
-        for asked in request.resources {
+        for resource in request.resources {
             let mut result = AlterConfigsResourceResponse::default();
-            result.resource_type = asked.resource_type;
-            result.resource_name = asked.resource_name.clone();
+            result.resource_type = resource.resource_type;
+            result.resource_name = resource.resource_name.clone();
             result.error_message = None;
-            let outcome = if repeated.contains(&(asked.resource_type, asked.resource_name.clone()))
-            {
-                Err(config_resource::once_only())
-            } else {
-                one(&broker, &context, &asked, request.validate_only).await
-            };
-            if let Err(refusal) = outcome {
-                result.error_code = refusal.code.code();
-                result.error_message = Some(StrBytes::from_string(refusal.message));
+            let outcome =
+                if duplicates.contains(&(resource.resource_type, resource.resource_name.clone())) {
+                    Err(config_resource::duplicate_error())
+                } else {
+                    alter_resource(&broker, &context, &resource, request.validate_only).await
+                };
+            if let Err(rejection) = outcome {
+                result.error_code = rejection.code.code();
+                result.error_message = Some(StrBytes::from_string(rejection.message));
             }
             response.responses.push(result);
         }
@@ -47,20 +47,20 @@ pub(crate) fn handle(
     }))
 }
 
-async fn one(
+async fn alter_resource(
     broker: &Broker,
     context: &RequestContext,
-    asked: &AlterConfigsResource,
+    resource: &AlterConfigsResource,
     validate_only: bool,
-) -> Result<(), Refusal> {
-    let entries = asked.configs.iter();
+) -> Result<(), Rejection> {
+    let entries = resource.configs.iter();
     mirror::authorize_configs(broker, context, entries.clone().map(|entry| &entry.name))?;
     config_resource::check_entries(entries.map(|entry| (&entry.name, entry.value.is_some())))?;
-    let configs = asked.configs.iter().filter_map(|entry| {
+    let configs = resource.configs.iter().filter_map(|entry| {
         let value = entry.value.as_ref()?;
         Some((entry.name.to_string(), value.to_string()))
     });
     let change = Change::Replace(configs.collect());
-    let (kind, name) = (asked.resource_type, &asked.resource_name);
+    let (kind, name) = (resource.resource_type, &resource.resource_name);
     config_resource::alter(broker, kind, name, change, validate_only).await
 }

@@ -28,37 +28,37 @@ pub(crate) fn handle(
     response.allow_replication_factor_change = request.allow_replication_factor_change;
     response.error_message = None;
     for topic in &request.topics {
-        let mut answered = ReassignableTopicResponse::default();
-        answered.name = topic.name.clone();
-        for asked in &topic.partitions {
+        let mut topic_response = ReassignableTopicResponse::default();
+        topic_response.name = topic.name.clone();
+        for reassignment in &topic.partitions {
             let mut result = ReassignablePartitionResponse::default();
-            result.partition_index = asked.partition_index;
+            result.partition_index = reassignment.partition_index;
             result.error_message = None;
-            if let Err((code, why)) = one(broker, &topic.name, asked) {
+            if let Err((code, why)) = check_reassignment(broker, &topic.name, reassignment) {
                 result.error_code = code.code();
                 result.error_message = Some(StrBytes::from_string(why));
             }
-            answered.partitions.push(result);
+            topic_response.partitions.push(result);
         }
-        response.responses.push(answered);
+        response.responses.push(topic_response);
     }
     Staged::Now(ApiResponse::AlterPartitionReassignments(Box::new(response)))
 }
 
-fn one(
+fn check_reassignment(
     broker: &Broker,
     topic: &TopicName,
-    asked: &ReassignablePartition,
+    reassignment: &ReassignablePartition,
 ) -> Result<(), (ResponseError, String)> {
     let found = broker
         .topic_by_name(topic)
-        .and_then(|topic| topic.any_partition(asked.partition_index).cloned());
+        .and_then(|topic| topic.any_partition(reassignment.partition_index).cloned());
     let Some(partition) = found else {
         let why = "The topic or partition does not exist.".to_owned();
         return Err((ResponseError::UnknownTopicOrPartition, why));
     };
     let (leader, _) = broker.routing().leader(&partition);
-    match asked.replicas.as_deref() {
+    match reassignment.replicas.as_deref() {
         None => {
             let why = "No partition reassignment is in progress.".to_owned();
             Err((ResponseError::NoReassignmentInProgress, why))
@@ -70,7 +70,7 @@ fn one(
         }
         Some(_) => Err((
             ResponseError::InvalidReplicaAssignment,
-            broker.routing().placement_refusal(),
+            broker.routing().placement_error(),
         )),
     }
 }

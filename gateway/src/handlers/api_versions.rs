@@ -15,8 +15,12 @@ use kafka_protocol::protocol::StrBytes;
 use crate::protocol::api::{ApiInfo, RequestContext, api_table};
 use crate::protocol::features::Features;
 
+// Released names.
+#[doc(hidden)]
+pub use self::{build_response as answer, unsupported_version_response as step_down};
+
 /// Builds the response, and records the client's software name for the connection.
-pub fn answer(
+pub fn build_response(
     context: &RequestContext,
     request: &ApiVersionsRequest,
     features: &Features,
@@ -40,7 +44,7 @@ pub fn answer(
 }
 
 /// The response to an unsupported version (KIP-511). It lists only this API, and is encoded as v0.
-pub fn step_down() -> ApiVersionsResponse {
+pub fn unsupported_version_response() -> ApiVersionsResponse {
     let own = ApiKey::ApiVersions as i16;
     let rows = api_table().into_iter().filter(|api| api.key == own);
     ApiVersionsResponse::default()
@@ -128,8 +132,8 @@ mod tests {
     }
 
     #[test]
-    fn keys_ascend_and_produce_claims_zero() {
-        let response = answer(&context(0), &request("", ""), &Features::default());
+    fn api_keys_are_sorted_and_produce_advertises_v0() {
+        let response = build_response(&context(0), &request("", ""), &Features::default());
         assert_eq!(response.error_code, 0);
         let keys: Vec<i16> = response.api_keys.iter().map(|api| api.api_key).collect();
         assert!(keys.is_sorted_by(|a, b| a < b), "{keys:?}");
@@ -141,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn software_names_are_judged_by_pattern_from_v3_on() {
+    fn client_software_name_is_validated_from_v3() {
         for (name, version, code) in [
             ("apache-kafka-java", "4.3.1", 0),
             ("a", "1", 0),
@@ -153,21 +157,21 @@ mod tests {
             ("\u{fc}", "1", 42),
         ] {
             let ctx = context(3);
-            let response = answer(&ctx, &request(name, version), &Features::default());
+            let response = build_response(&ctx, &request(name, version), &Features::default());
             assert_eq!(response.error_code, code, "{name:?} {version:?}");
             assert_eq!(response.api_keys.is_empty(), code != 0);
             assert_eq!(ctx.connection.software.get().is_some(), code == 0);
         }
         let old = context(2);
         assert_eq!(
-            answer(&old, &request("", ""), &Features::default()).error_code,
+            build_response(&old, &request("", ""), &Features::default()).error_code,
             0
         );
         assert!(old.connection.software.get().is_none());
     }
 
     #[test]
-    fn features_follow_the_version_and_the_level() {
+    fn features_are_filtered_by_request_version_and_level() {
         let feature = |name, min, finalized| Feature {
             name,
             min,
@@ -179,7 +183,7 @@ mod tests {
             epoch: 4,
         };
         let names = |version| {
-            let response = answer(&context(version), &request("n", "1"), &features);
+            let response = build_response(&context(version), &request("n", "1"), &features);
             assert_eq!(response.finalized_features_epoch, 4);
             let supported: Vec<_> = response
                 .supported_features
@@ -199,8 +203,8 @@ mod tests {
     }
 
     #[test]
-    fn the_epoch_is_known_even_without_features() {
-        let response = answer(&context(4), &request("n", "1"), &Features::default());
+    fn features_epoch_is_set_without_finalized_features() {
+        let response = build_response(&context(4), &request("n", "1"), &Features::default());
         assert_eq!(response.finalized_features_epoch, 0);
         assert!(response.finalized_features.is_empty());
     }

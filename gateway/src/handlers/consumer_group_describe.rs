@@ -13,7 +13,7 @@ use kafka_protocol::messages::consumer_group_describe_response as kp;
 use kafka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 
 use super::shared::operations;
-use super::{bounded, error_code, text};
+use super::{error_code, stage_within_budget, text};
 use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
@@ -23,13 +23,13 @@ pub(crate) fn handle(
     mut request: ConsumerGroupDescribeRequest,
 ) -> Staged<ApiResponse> {
     let mut seen = BTreeSet::new();
-    let is_on = broker.has_consumer_groups();
+    let is_enabled = broker.has_consumer_groups();
     request
         .group_ids
-        .retain(|group| !is_on || seen.insert(group.clone()));
-    bounded(broker, context, move |broker| {
+        .retain(|group| !is_enabled || seen.insert(group.clone()));
+    stage_within_budget(broker, context, move |broker| {
         let groups = request.group_ids.iter().map(|id| {
-            let mut group = one(broker, id, is_on).with_group_id(id.clone());
+            let mut group = describe_group(broker, id, is_enabled).with_group_id(id.clone());
             if request.include_authorized_operations && group.error_code == 0 {
                 group.authorized_operations = operations::GROUP;
             }
@@ -40,13 +40,13 @@ pub(crate) fn handle(
     })
 }
 
-fn one(broker: &Broker, id: &str, is_on: bool) -> kp::DescribedGroup {
+fn describe_group(broker: &Broker, id: &str, is_enabled: bool) -> kp::DescribedGroup {
     let group = kp::DescribedGroup::default();
-    if !is_on {
+    if !is_enabled {
         return group.with_error_code(error_code::NO_CONSUMER_PROTOCOL.code());
     }
     let (error, why) = match broker.groups().roster(id) {
-        Ok(Some(roster)) => return shown(broker, &roster),
+        Ok(Some(roster)) => return described_group(broker, &roster),
         Ok(None) => (
             GroupError::GroupIdNotFound,
             "The group is missing or is a classic group.",
@@ -56,7 +56,7 @@ fn one(broker: &Broker, id: &str, is_on: bool) -> kp::DescribedGroup {
     (group.with_error_code(error_code::group(error).code())).with_error_message(Some(text(why)))
 }
 
-fn shown(broker: &Broker, roster: &Roster) -> kp::DescribedGroup {
+fn described_group(broker: &Broker, roster: &Roster) -> kp::DescribedGroup {
     kp::DescribedGroup::default()
         .with_group_state(text(roster.state()))
         .with_group_epoch(roster.epoch)

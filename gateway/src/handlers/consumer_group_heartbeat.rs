@@ -9,7 +9,7 @@ use coordinator::machine::acl::Operation::Describe;
 use coordinator::machine::acl::Resource::Topic;
 use coordinator::machine::group::GroupError;
 use coordinator::machine::group::consumer::{
-    Assignor, Beat, ConsumerError, Heartbeat, Partitions, Resolved, by_topic,
+    Assignor, ConsumerError, Heartbeat, HeartbeatReply, Partitions, Resolved, by_topic,
 };
 use coordinator::service::groups::Pending;
 use kafka_protocol::error::ResponseError;
@@ -19,7 +19,7 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::sync::oneshot;
 
 use super::join_group::client_host;
-use super::shared::config_resource::Refusal;
+use super::shared::config_resource::Rejection;
 use super::{error_code, shared_text, text};
 use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -38,9 +38,9 @@ pub(crate) async fn handle(
         let off = off.with_error_code(error_code::NO_CONSUMER_PROTOCOL.code());
         return Staged::Now(ApiResponse::ConsumerGroupHeartbeat(Box::new(off)));
     }
-    let (member_id, beat, pending) = match decide(broker, context, request).await {
+    let (member_id, beat, pending) = match apply_heartbeat(broker, context, request).await {
         Ok(decided) => decided,
-        Err(refusal) => return Staged::Now(response(Err(refusal))),
+        Err(rejection) => return Staged::Now(response(Err(rejection))),
     };
     let (broker, group) = (broker.clone(), shared_text(&request.group_id));
     Staged::Later(Box::pin(async move {
@@ -53,20 +53,20 @@ pub(crate) async fn handle(
         response(
             outcome
                 .map(|()| (member_id, beat))
-                .map_err(|it| refusal(&it.into())),
+                .map_err(|it| to_rejection(&it.into())),
         )
     }))
 }
 
-async fn decide(
+async fn apply_heartbeat(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &ConsumerGroupHeartbeatRequest,
-) -> Result<(Arc<str>, Beat, Pending), Refusal> {
-    if let Some(why) = invalid(request, context.version) {
-        return Err(Refusal::new(ResponseError::InvalidRequest, why));
+) -> Result<(Arc<str>, HeartbeatReply, Pending), Rejection> {
+    if let Some(why) = validation_error(request, context.version) {
+        return Err(Rejection::new(ResponseError::InvalidRequest, why));
     }
-    let mut heartbeat = heartbeat(broker, context, request)?;
+    let mut heartbeat = parse_heartbeat(broker, context, request)?;
     loop {
         match broker
             .groups()
@@ -76,12 +76,12 @@ async fn decide(
             Err(ConsumerError::Unresolved(regex)) => {
                 heartbeat.resolved = Some(resolve(broker, context, regex).await?);
             }
-            Err(error) => return Err(refusal(&error)),
+            Err(error) => return Err(to_rejection(&error)),
         }
     }
 }
 
-fn invalid(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Option<&'static str> {
+fn validation_error(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Option<&'static str> {
     let is_blank = |text: &StrBytes| text.trim().is_empty();
     let (epoch, names) = (request.member_epoch, &request.subscribed_topic_names);
     let owns_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
@@ -106,11 +106,11 @@ fn invalid(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Option<&'st
     })
 }
 
-fn heartbeat(
+fn parse_heartbeat(
     broker: &Broker,
     context: &RequestContext,
     request: &ConsumerGroupHeartbeatRequest,
-) -> Result<Heartbeat, Refusal> {
+) -> Result<Heartbeat, Rejection> {
     let mut it = Heartbeat::default();
     if let Some(name) = &request.server_assignor {
         let allowed = &broker.groups().consumer_config().assignors;
@@ -119,7 +119,7 @@ fn heartbeat(
             let names: Vec<_> = allowed.iter().map(|it| it.name()).collect();
             let (name, names) = (name.as_str(), names.join(", "));
             let why = format!("The assignor {name:.100} is not supported. Use one of: {names}.");
-            return Err(Refusal::new(ResponseError::UnsupportedAssignor, why));
+            return Err(Rejection::new(ResponseError::UnsupportedAssignor, why));
         }
     }
     it.member_id = match request.member_id.as_str() {
@@ -148,29 +148,30 @@ async fn resolve(
     broker: &Arc<Broker>,
     context: &RequestContext,
     regex: Arc<str>,
-) -> Result<Resolved, Refusal> {
+) -> Result<Resolved, Rejection> {
     let (groups, access) = (broker.groups().clone(), broker.access(context));
     let (done, resolved) = oneshot::channel();
     let task = async move {
         let matched = re2::compile(&regex).map(|compiled| {
             groups.resolve(regex, |name| {
-                compiled.is_match(name) && access.has(Describe, Topic, name)
+                compiled.is_match(name) && access.allows(Describe, Topic, name)
             })
         });
         drop(done.send(matched));
     };
     drop(broker.env().runtime.spawn_io("group-regex", Box::pin(task)));
     let resolved = resolved.await;
-    let resolved = resolved.map_err(|_| refusal(&GroupError::CoordinatorNotAvailable.into()))?;
+    let resolved =
+        resolved.map_err(|_| to_rejection(&GroupError::CoordinatorNotAvailable.into()))?;
     let why = "SubscribedTopicRegex is not a valid RE2 pattern, or is too large.";
-    resolved.ok_or_else(|| Refusal::new(ResponseError::InvalidRegularExpression, why))
+    resolved.ok_or_else(|| Rejection::new(ResponseError::InvalidRegularExpression, why))
 }
 
-fn refusal(error: &ConsumerError) -> Refusal {
-    Refusal::new(error_code::consumer(error), error.to_string())
+fn to_rejection(error: &ConsumerError) -> Rejection {
+    Rejection::new(error_code::consumer(error), error.to_string())
 }
 
-fn response(outcome: Result<(Arc<str>, Beat), Refusal>) -> ApiResponse {
+fn response(outcome: Result<(Arc<str>, HeartbeatReply), Rejection>) -> ApiResponse {
     let mut response = ConsumerGroupHeartbeatResponse::default();
     match outcome {
         Ok((member_id, beat)) => {
@@ -179,9 +180,9 @@ fn response(outcome: Result<(Arc<str>, Beat), Refusal>) -> ApiResponse {
             response.heartbeat_interval_ms = beat.interval_ms.try_into().unwrap_or(i32::MAX);
             response.assignment = beat.assignment.map(assignment);
         }
-        Err(refusal) => {
-            response.error_code = refusal.code.code();
-            response.error_message = Some(StrBytes::from_string(refusal.message));
+        Err(rejection) => {
+            response.error_code = rejection.code.code();
+            response.error_message = Some(StrBytes::from_string(rejection.message));
         }
     }
     ApiResponse::ConsumerGroupHeartbeat(Box::new(response))

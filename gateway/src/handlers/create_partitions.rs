@@ -19,7 +19,7 @@ use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
-type Refusal = (ResponseError, String);
+type Rejection = (ResponseError, String);
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -28,22 +28,22 @@ pub(crate) fn handle(
 ) -> Staged<ApiResponse> {
     let broker = broker.clone();
     Staged::Later(Box::pin(async move {
-        let mut named = BTreeMap::new();
+        let mut occurrences = BTreeMap::new();
         for topic in &request.topics {
-            *named.entry(topic.name.clone()).or_insert(0_usize) += 1;
+            *occurrences.entry(topic.name.clone()).or_insert(0_usize) += 1;
         }
         let mut response = CreatePartitionsResponse::default();
-        for asked in &request.topics {
-            let outcome = match named.remove(&asked.name) {
+        for requested in &request.topics {
+            let outcome = match occurrences.remove(&requested.name) {
                 None => continue,
-                Some(1) => grow(&broker, asked, request.validate_only).await,
+                Some(1) => grow(&broker, requested, request.validate_only).await,
                 Some(_) => Err((
                     ResponseError::InvalidRequest,
                     "Duplicate topic name.".to_owned(),
                 )),
             };
             let mut result = CreatePartitionsTopicResult::default();
-            result.name = asked.name.clone();
+            result.name = requested.name.clone();
             result.error_message = None;
             if let Err((code, message)) = outcome {
                 result.error_code = code.code();
@@ -57,23 +57,23 @@ pub(crate) fn handle(
 
 async fn grow(
     broker: &Broker,
-    asked: &CreatePartitionsTopic,
+    requested: &CreatePartitionsTopic,
     validate_only: bool,
-) -> Result<(), Refusal> {
-    let topic = broker.topic_by_name(&asked.name).ok_or_else(|| {
+) -> Result<(), Rejection> {
+    let topic = broker.topic_by_name(&requested.name).ok_or_else(|| {
         let message = "This server does not host this topic-partition.".to_owned();
         (ResponseError::UnknownTopicOrPartition, message)
     })?;
     // A negative count is rejected like any count that is too low.
-    let total = u32::try_from(asked.count).unwrap_or(0);
-    let refuse = |error| (error_code::topic(&error), error.to_string());
+    let total = u32::try_from(requested.count).unwrap_or(0);
+    let reject = |error| (error_code::topic(&error), error.to_string());
     broker
         .add_partitions(topic.id, total, true)
         .await
-        .map_err(refuse)?;
-    if let Some(assignments) = &asked.assignments {
-        let have = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-        check_assignments(broker, assignments, total.saturating_sub(have))?;
+        .map_err(reject)?;
+    if let Some(assignments) = &requested.assignments {
+        let current = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+        check_assignments(broker, assignments, total.saturating_sub(current))?;
     }
     if validate_only {
         return Ok(());
@@ -81,18 +81,18 @@ async fn grow(
     broker
         .add_partitions(topic.id, total, false)
         .await
-        .map_err(refuse)
+        .map_err(reject)
 }
 
 fn check_assignments(
     broker: &Broker,
     assignments: &[CreatePartitionsAssignment],
     more: u32,
-) -> Result<(), Refusal> {
-    let refuse = |message: String| Err((ResponseError::InvalidReplicaAssignment, message));
+) -> Result<(), Rejection> {
+    let reject = |message: String| Err((ResponseError::InvalidReplicaAssignment, message));
     if u32::try_from(assignments.len()) != Ok(more) {
         let given = assignments.len();
-        return refuse(format!(
+        return reject(format!(
             "Attempted to add {more} partition(s), but {given} assignment(s) were specified."
         ));
     }
@@ -102,5 +102,5 @@ fn check_assignments(
     if known {
         return Ok(());
     }
-    refuse(broker.routing().placement_refusal())
+    reject(broker.routing().placement_error())
 }

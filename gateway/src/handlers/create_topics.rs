@@ -15,15 +15,15 @@ use kafka_protocol::messages::create_topics_response::{
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::describe_configs::in_force;
-use super::shared::config_resource::Refusal;
+use super::describe_configs::effective_configs;
+use super::shared::config_resource::Rejection;
 use super::shared::mirror;
 use crate::broker::{Broker, NewTopic, TopicError};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// Above this many topics, the response omits configs, which would make it many times larger.
-const DESCRIBED_MAX: usize = 64;
+const TOPICS_WITH_CONFIGS_MAX: usize = 64;
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -31,16 +31,16 @@ pub(crate) fn handle(
     request: CreateTopicsRequest,
 ) -> Staged<ApiResponse> {
     let (broker, context) = (broker.clone(), context.clone());
-    let with_configs = context.version >= 5 && request.topics.len() <= DESCRIBED_MAX;
+    let with_configs = context.version >= 5 && request.topics.len() <= TOPICS_WITH_CONFIGS_MAX;
     Staged::Later(Box::pin(async move {
-        let mut named = BTreeMap::new();
+        let mut occurrences = BTreeMap::new();
         for topic in &request.topics {
-            *named.entry(topic.name.clone()).or_insert(0_usize) += 1;
+            *occurrences.entry(topic.name.clone()).or_insert(0_usize) += 1;
         }
         let mut response = CreateTopicsResponse::default();
         for topic in request.topics {
             let name = topic.name.clone();
-            let outcome = match named.remove(&name) {
+            let outcome = match occurrences.remove(&name) {
                 None => continue,
                 Some(1) => {
                     create(
@@ -52,7 +52,7 @@ pub(crate) fn handle(
                     )
                     .await
                 }
-                Some(_) => Err(Refusal::new(
+                Some(_) => Err(Rejection::new(
                     ResponseError::InvalidRequest,
                     "Duplicate topic name.",
                 )),
@@ -65,10 +65,10 @@ pub(crate) fn handle(
     }))
 }
 
-fn rejected(refusal: Refusal) -> CreatableTopicResult {
+fn rejected(rejection: Rejection) -> CreatableTopicResult {
     let mut result = CreatableTopicResult::default();
-    result.error_code = refusal.code.code();
-    result.error_message = Some(StrBytes::from_string(refusal.message));
+    result.error_code = rejection.code.code();
+    result.error_message = Some(StrBytes::from_string(rejection.message));
     result.num_partitions = -1;
     result.replication_factor = -1;
     result.configs = Some(Vec::new());
@@ -78,28 +78,32 @@ fn rejected(refusal: Refusal) -> CreatableTopicResult {
 async fn create(
     broker: &Arc<Broker>,
     context: &RequestContext,
-    asked: CreatableTopic,
+    requested: CreatableTopic,
     validate_only: bool,
     with_configs: bool,
-) -> Result<CreatableTopicResult, Refusal> {
-    let refuse = |error: TopicError| Refusal::new(error_code::topic(&error), error.to_string());
-    mirror::authorize_configs(broker, context, asked.configs.iter().map(|one| &one.name))?;
+) -> Result<CreatableTopicResult, Rejection> {
+    let reject = |error: TopicError| Rejection::new(error_code::topic(&error), error.to_string());
+    mirror::authorize_configs(
+        broker,
+        context,
+        requested.configs.iter().map(|one| &one.name),
+    )?;
     // In Kafka's order: the name, the configs, the partitions.
-    broker.check_topic_name(&asked.name).map_err(refuse)?;
-    let configs = configs(&asked)?;
-    broker.check_topic_configs(&configs).map_err(refuse)?;
-    let partitions = partitions(broker, &asked)?;
+    broker.check_topic_name(&requested.name).map_err(reject)?;
+    let configs = configs(&requested)?;
+    broker.check_topic_configs(&configs).map_err(reject)?;
+    let partitions = partitions(broker, &requested)?;
     let mut described = Vec::new();
     if with_configs {
-        described = in_force(broker, &configs);
+        described = effective_configs(broker, &configs);
     }
     let topic = NewTopic {
-        name: asked.name.to_string(),
+        name: requested.name.to_string(),
         partitions,
         configs,
     };
     let created = broker.create_topic(topic, validate_only).await;
-    let created = created.map_err(refuse)?;
+    let created = created.map_err(reject)?;
     let mut result = CreatableTopicResult::default();
     result.topic_id = created.unwrap_or_default();
     result.num_partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
@@ -120,44 +124,44 @@ fn config((name, value, source): (&'static str, String, i8)) -> CreatableTopicCo
 }
 
 /// The configs by name. Null values are rejected; for a duplicate name, the last value wins.
-fn configs(asked: &CreatableTopic) -> Result<BTreeMap<String, String>, Refusal> {
+fn configs(requested: &CreatableTopic) -> Result<BTreeMap<String, String>, Rejection> {
     let mut configs = BTreeMap::new();
-    let mut without = Vec::new();
-    for config in &asked.configs {
+    let mut null_keys = Vec::new();
+    for config in &requested.configs {
         match &config.value {
-            None => without.push(config.name.as_str()),
+            None => null_keys.push(config.name.as_str()),
             Some(value) => {
                 configs.insert(config.name.to_string(), value.to_string());
             }
         }
     }
-    if without.is_empty() {
+    if null_keys.is_empty() {
         return Ok(configs);
     }
-    let names = without.join(", ");
+    let names = null_keys.join(", ");
     let message = format!("Null value not supported for topic configs: {names}");
-    Err(Refusal::new(ResponseError::InvalidConfig, message))
+    Err(Rejection::new(ResponseError::InvalidConfig, message))
 }
 
 /// The partition count: explicit, the default, or that of a manual assignment.
-fn partitions(broker: &Broker, asked: &CreatableTopic) -> Result<u32, Refusal> {
-    if asked.assignments.is_empty() {
-        return match asked.num_partitions {
+fn partitions(broker: &Broker, requested: &CreatableTopic) -> Result<u32, Rejection> {
+    if requested.assignments.is_empty() {
+        return match requested.num_partitions {
             -1 => Ok(broker.config().num_partitions),
             n if n > 0 => Ok(n.unsigned_abs()),
-            _ => Err(Refusal::new(
+            _ => Err(Rejection::new(
                 ResponseError::InvalidPartitions,
                 "Number of partitions was set to an invalid non-positive value.",
             )),
         };
     }
-    if asked.num_partitions != -1 || asked.replication_factor != -1 {
-        return Err(Refusal::new(
+    if requested.num_partitions != -1 || requested.replication_factor != -1 {
+        return Err(Rejection::new(
             ResponseError::InvalidRequest,
             "With a manual assignment, the partition count and replication factor must be -1.",
         ));
     }
-    let mut indices: Vec<i32> = asked
+    let mut indices: Vec<i32> = requested
         .assignments
         .iter()
         .map(|a| a.partition_index)
@@ -168,19 +172,19 @@ fn partitions(broker: &Broker, asked: &CreatableTopic) -> Result<u32, Refusal> {
         .zip(0_i32..)
         .all(|(index, wanted)| *index == wanted);
     if !consecutive {
-        return Err(Refusal::new(
+        return Err(Rejection::new(
             ResponseError::InvalidReplicaAssignment,
             "Partitions must be numbered consecutively, starting at 0.",
         ));
     }
-    let known = asked
+    let known = requested
         .assignments
         .iter()
         .all(|a| broker.routing().can_place(&a.broker_ids));
     if !known {
-        return Err(Refusal::new(
+        return Err(Rejection::new(
             ResponseError::InvalidReplicaAssignment,
-            broker.routing().placement_refusal(),
+            broker.routing().placement_error(),
         ));
     }
     Ok(u32::try_from(indices.len()).unwrap_or(u32::MAX))

@@ -13,7 +13,7 @@ use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// The number of groups that are deleted concurrently.
-const AT_ONCE: usize = 256;
+const CONCURRENT_DELETES: usize = 256;
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -26,15 +26,15 @@ pub(crate) fn handle(
         let named = request.groups_names.into_iter();
         let groups: Vec<_> = named.filter(|group| seen.insert(group.clone())).collect();
         let mut response = DeleteGroupsResponse::default();
-        for some in groups.chunks(AT_ONCE) {
+        for chunk in groups.chunks(CONCURRENT_DELETES) {
             // Yield, so that a large request does not monopolize the worker thread.
             tokio::task::yield_now().await;
             // Start all deletions before awaiting any, so that their writes overlap.
-            let begun = some
+            let started = chunk
                 .iter()
                 .map(|group| broker.offsets().delete_group(group));
-            let deletions: Vec<_> = begun.collect();
-            for (group, deletion) in some.iter().zip(deletions) {
+            let deletions: Vec<_> = started.collect();
+            for (group, deletion) in chunk.iter().zip(deletions) {
                 let code = match deletion.await {
                     Ok(()) => 0,
                     Err(error) => error_code::group(error).code(),

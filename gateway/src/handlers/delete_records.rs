@@ -24,7 +24,7 @@ use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// The minimum timeout. Kafka does not fsync here, so its clients may send a timeout of 0.
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The offset that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -38,40 +38,40 @@ pub(crate) fn handle(
     mut request: DeleteRecordsRequest,
 ) -> Staged<ApiResponse> {
     for topic in &mut request.topics {
-        fix_ends(broker, topic);
+        resolve_high_watermarks(broker, topic);
     }
-    let patience = u64::try_from(request.timeout_ms).map_or(PATIENCE_MIN, Duration::from_millis);
-    let patience = broker.env().clock.sleep(patience.max(PATIENCE_MIN));
+    let timeout = u64::try_from(request.timeout_ms).map_or(TIMEOUT_MIN, Duration::from_millis);
+    let timeout = broker.env().clock.sleep(timeout.max(TIMEOUT_MIN));
     let topics = Arc::new(request.topics);
-    let outcomes = start(broker, Arc::clone(&topics));
-    Staged::Later(Box::pin(answer(topics, outcomes, patience)))
+    let outcomes = spawn_deletions(broker, Arc::clone(&topics));
+    Staged::Later(Box::pin(build_response(topics, outcomes, timeout)))
 }
 
 /// Resolves -1 to the current high watermark, so that a deletion that continues after the response
 /// cannot remove newer records.
-fn fix_ends(broker: &Broker, topic: &mut DeleteRecordsTopic) {
+fn resolve_high_watermarks(broker: &Broker, topic: &mut DeleteRecordsTopic) {
     let Ok(hosted) = broker.find_topic(&topic.name) else {
         return;
     };
     let all = topic.partitions.iter_mut();
-    for asked in all.filter(|asked| asked.offset == HIGH_WATERMARK) {
-        if let Some(Ok(partition)) = hosted.partition(asked.partition_index) {
-            asked.offset = partition.visible().high_watermark;
+    for requested in all.filter(|requested| requested.offset == HIGH_WATERMARK) {
+        if let Some(Ok(partition)) = hosted.partition(requested.partition_index) {
+            requested.offset = partition.visible().high_watermark;
         }
     }
 }
 
 /// Spawns a task that trims the partitions in order, and continues after a timeout.
-fn start(
+fn spawn_deletions(
     broker: &Arc<Broker>,
     topics: Arc<Vec<DeleteRecordsTopic>>,
 ) -> mpsc::UnboundedReceiver<Outcome> {
     let (done, outcomes) = mpsc::unbounded_channel();
-    let here = Arc::clone(broker);
+    let task_broker = Arc::clone(broker);
     let task = Box::pin(async move {
         for topic in topics.iter() {
-            for asked in &topic.partitions {
-                let outcome = one(&here, &topic.name, asked).await;
+            for requested in &topic.partitions {
+                let outcome = trim_partition(&task_broker, &topic.name, requested).await;
                 // The request may have timed out.
                 done.send(outcome).unwrap_or_default();
             }
@@ -81,29 +81,29 @@ fn start(
     outcomes
 }
 
-async fn answer(
+async fn build_response(
     topics: Arc<Vec<DeleteRecordsTopic>>,
     mut outcomes: mpsc::UnboundedReceiver<Outcome>,
-    mut patience: BoxFuture<'static, ()>,
+    mut timeout: BoxFuture<'static, ()>,
 ) -> ApiResponse {
     let mut response = DeleteRecordsResponse::default();
-    let mut late = false;
+    let mut timed_out = false;
     for topic in topics.iter() {
-        let mut answered = DeleteRecordsTopicResult::default();
-        answered.name = topic.name.clone();
-        for asked in &topic.partitions {
-            let outcome = if late {
+        let mut topic_result = DeleteRecordsTopicResult::default();
+        topic_result.name = topic.name.clone();
+        for requested in &topic.partitions {
+            let outcome = if timed_out {
                 outcomes.try_recv().ok()
             } else {
                 tokio::select! {
                     biased;
                     outcome = outcomes.recv() => outcome,
-                    () = &mut patience => None,
+                    () = &mut timeout => None,
                 }
             };
-            late |= outcome.is_none();
+            timed_out |= outcome.is_none();
             let mut result = DeleteRecordsPartitionResult::default();
-            result.partition_index = asked.partition_index;
+            result.partition_index = requested.partition_index;
             match outcome.unwrap_or(Err(ResponseError::RequestTimedOut)) {
                 Ok(log_start) => result.low_watermark = log_start,
                 Err(code) => {
@@ -111,23 +111,27 @@ async fn answer(
                     result.low_watermark = -1;
                 }
             }
-            answered.partitions.push(result);
+            topic_result.partitions.push(result);
         }
-        response.topics.push(answered);
+        response.topics.push(topic_result);
     }
     ApiResponse::DeleteRecords(Box::new(response))
 }
 
-async fn one(broker: &Broker, topic: &TopicName, asked: &DeleteRecordsPartition) -> Outcome {
+async fn trim_partition(
+    broker: &Broker,
+    topic: &TopicName,
+    requested: &DeleteRecordsPartition,
+) -> Outcome {
     let hosted = broker.find_topic(topic).map_err(error_code::no_topic)?;
     let partition = hosted
-        .partition(asked.partition_index)
+        .partition(requested.partition_index)
         .ok_or(ResponseError::UnknownTopicOrPartition)?
         .map_err(|error| error_code::unavailable_partition(&error))?;
     // A compact-only topic must keep the newest record of each key.
     if (hosted.rules.compact && !hosted.rules.delete) || hosted.is_mirror {
         return Err(ResponseError::PolicyViolation);
     }
-    let trimmed = partition.delete_records(asked.offset).await;
+    let trimmed = partition.delete_records(requested.offset).await;
     trimmed.map_err(|error| error_code::delete_records(&error))
 }

@@ -19,7 +19,7 @@ use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// A topic by name or by id.
-type Named = (Option<TopicName>, Uuid);
+type TopicRef = (Option<TopicName>, Uuid);
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -27,9 +27,9 @@ pub(crate) fn handle(
     request: DeleteTopicsRequest,
 ) -> Staged<ApiResponse> {
     let (broker, version) = (broker.clone(), context.version);
-    let by_state = version >= 6;
+    let supports_ids = version >= 6;
     Staged::Later(Box::pin(async move {
-        let asked: Vec<Named> = if by_state {
+        let requested: Vec<TopicRef> = if supports_ids {
             request
                 .topics
                 .into_iter()
@@ -43,20 +43,24 @@ pub(crate) fn handle(
                 .collect()
         };
         let mut response = DeleteTopicsResponse::default();
-        let asked = each_once(asked);
+        let requested = deduplicate(requested);
         if !broker.config().delete_topics {
-            let disabled = asked.into_iter().map(|(named, _)| disabled(named, version));
+            let disabled = requested
+                .into_iter()
+                .map(|(named, _)| disabled(named, version));
             response.responses = disabled.collect();
             return ApiResponse::DeleteTopics(Box::new(response));
         }
-        let both = named_both_ways(&broker, &asked);
-        for ((name, id), times) in asked {
+        let both = name_and_id_duplicates(&broker, &requested);
+        for ((name, id), occurrences) in requested {
             let result = match both.get(&(name.clone(), id)) {
-                _ if times > 1 => refused(name, id, "Duplicate topic name or id."),
-                Some(Both::Name(id)) => refused(name, *id, "Topic specified by both name and id."),
+                _ if occurrences > 1 => rejected(name, id, "Duplicate topic name or id."),
+                Some(Duplicate::Name(id)) => {
+                    rejected(name, *id, "Topic specified by both name and id.")
+                }
                 // The entry with the topic's name gets the result.
-                Some(Both::Id) => continue,
-                None => one(&broker, name, id).await,
+                Some(Duplicate::Id) => continue,
+                None => delete_topic(&broker, name, id).await,
             };
             response.responses.push(result);
         }
@@ -65,15 +69,18 @@ pub(crate) fn handle(
 }
 
 /// One of the two entries of a topic that is requested both by name and by ID.
-enum Both {
+enum Duplicate {
     /// The entry with the name; holds the topic's ID.
     Name(Uuid),
     /// The entry with the ID.
     Id,
 }
 
-fn named_both_ways(broker: &Broker, asked: &[(Named, usize)]) -> BTreeMap<Named, Both> {
-    let ids = asked
+fn name_and_id_duplicates(
+    broker: &Broker,
+    requested: &[(TopicRef, usize)],
+) -> BTreeMap<TopicRef, Duplicate> {
+    let ids = requested
         .iter()
         .filter(|((name, id), _)| name.is_none() && !id.is_nil());
     let ids: BTreeSet<Uuid> = ids.map(|((_, id), _)| *id).collect();
@@ -81,21 +88,21 @@ fn named_both_ways(broker: &Broker, asked: &[(Named, usize)]) -> BTreeMap<Named,
     if ids.is_empty() {
         return both;
     }
-    for ((name, id), times) in asked {
-        let (Some(known), true, 1) = (name, id.is_nil(), times) else {
+    for ((name, id), occurrences) in requested {
+        let (Some(known), true, 1) = (name, id.is_nil(), occurrences) else {
             continue;
         };
         let found = broker.find_topic(known).ok().map(|topic| topic.id);
         if let Some(found) = found.filter(|found| ids.contains(found)) {
-            both.insert((name.clone(), *id), Both::Name(found));
-            both.insert((None, found), Both::Id);
+            both.insert((name.clone(), *id), Duplicate::Name(found));
+            both.insert((None, found), Duplicate::Id);
         }
     }
     both
 }
 
 /// The result while topic deletion is disabled.
-fn disabled((name, id): Named, version: i16) -> DeletableTopicResult {
+fn disabled((name, id): TopicRef, version: i16) -> DeletableTopicResult {
     let mut result = DeletableTopicResult::default();
     result.name = name;
     result.topic_id = id;
@@ -110,17 +117,21 @@ fn disabled((name, id): Named, version: i16) -> DeletableTopicResult {
 }
 
 /// The distinct entries in request order, each with its number of occurrences.
-fn each_once(asked: Vec<Named>) -> Vec<(Named, usize)> {
-    let mut times = BTreeMap::new();
-    for named in &asked {
-        *times.entry(named.clone()).or_insert(0_usize) += 1;
+fn deduplicate(requested: Vec<TopicRef>) -> Vec<(TopicRef, usize)> {
+    let mut occurrences = BTreeMap::new();
+    for named in &requested {
+        *occurrences.entry(named.clone()).or_insert(0_usize) += 1;
     }
-    let once = |named: Named| times.remove(&named).map(|times| (named, times));
-    asked.into_iter().filter_map(once).collect()
+    let once = |named: TopicRef| {
+        occurrences
+            .remove(&named)
+            .map(|occurrences| (named, occurrences))
+    };
+    requested.into_iter().filter_map(once).collect()
 }
 
 /// The result for a duplicate topic. As in Kafka, it gets one result and is not deleted.
-fn refused(name: Option<TopicName>, id: Uuid, why: &'static str) -> DeletableTopicResult {
+fn rejected(name: Option<TopicName>, id: Uuid, why: &'static str) -> DeletableTopicResult {
     let mut result = DeletableTopicResult::default();
     result.name = name;
     result.topic_id = id;
@@ -129,7 +140,11 @@ fn refused(name: Option<TopicName>, id: Uuid, why: &'static str) -> DeletableTop
     result
 }
 
-async fn one(broker: &Arc<Broker>, name: Option<TopicName>, id: Uuid) -> DeletableTopicResult {
+async fn delete_topic(
+    broker: &Arc<Broker>,
+    name: Option<TopicName>,
+    id: Uuid,
+) -> DeletableTopicResult {
     let mut result = DeletableTopicResult::default();
     result.topic_id = id;
     let found = match (&name, id.is_nil()) {

@@ -22,21 +22,21 @@ pub(crate) fn handle(
 ) -> Staged<ApiResponse> {
     let mut response = DescribeClusterResponse::default();
     response.error_message = None;
-    response.cluster_authorized_operations = operations::NOT_GIVEN;
+    response.cluster_authorized_operations = operations::OMITTED;
     // Before v1 brokers are the only endpoints.
-    let wanted = if context.version >= 1 {
+    let endpoint_type = if context.version >= 1 {
         request.endpoint_type
     } else {
         BROKERS
     };
-    match wanted {
+    match endpoint_type {
         BROKERS => describe(broker, context, request, &mut response),
-        CONTROLLERS => refuse(
+        CONTROLLERS => reject(
             &mut response,
             ResponseError::MismatchedEndpointType,
             "The request was sent to a broker endpoint, but it asks for a controller endpoint.",
         ),
-        _ => refuse(
+        _ => reject(
             &mut response,
             ResponseError::UnsupportedEndpointType,
             "Unsupported endpoint type.",
@@ -45,7 +45,7 @@ pub(crate) fn handle(
     Staged::Now(ApiResponse::DescribeCluster(Box::new(response)))
 }
 
-fn refuse(response: &mut DescribeClusterResponse, code: ResponseError, why: &'static str) {
+fn reject(response: &mut DescribeClusterResponse, code: ResponseError, why: &'static str) {
     response.error_code = code.code();
     response.error_message = Some(StrBytes::from_static_str(why));
 }

@@ -19,8 +19,8 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::shared::config_resource::{self, Refusal, Resource};
-use super::{bounded, text};
+use super::shared::config_resource::{self, Rejection, Resource};
+use super::{stage_within_budget, text};
 use crate::broker::Broker;
 use crate::config::groups;
 use crate::config::keys::kafka::{self, KAFKA_KEYS, KafkaKey};
@@ -36,7 +36,7 @@ use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 enum Source {
     Topic = 1,
     Broker = 2,
-    EveryBroker = 3,
+    ClusterDefault = 3,
     StaticBroker = 4,
     Default = 5,
     Group = 8,
@@ -44,7 +44,7 @@ enum Source {
 
 /// The optional fields that the client requested.
 #[derive(Debug, Clone, Copy)]
-struct Wish {
+struct Include {
     synonyms: bool,
     documentation: bool,
 }
@@ -53,7 +53,7 @@ struct Wish {
 type Name = Cow<'static, str>;
 
 /// Everything that a response can include about one config.
-struct Described {
+struct ConfigInfo {
     name: Name,
     config_type: ConfigType,
     documentation: Cow<'static, str>,
@@ -66,7 +66,7 @@ struct Described {
 
 /// A requested resource.
 #[derive(Debug)]
-struct Asked {
+struct RequestedResource {
     kind: i8,
     name: StrBytes,
     /// The requested configs; `None` for all.
@@ -78,34 +78,36 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: DescribeConfigsRequest,
 ) -> Staged<ApiResponse> {
-    let wish = Wish {
+    let include = Include {
         synonyms: request.include_synonyms,
         documentation: request.include_documentation,
     };
-    let asked = each_once(request.resources);
-    bounded(broker, context, move |broker| {
+    let requested = deduplicate(request.resources);
+    stage_within_budget(broker, context, move |broker| {
         let mut response = DescribeConfigsResponse::default();
-        let results = asked.iter().map(|asked| result(broker, asked, wish));
+        let results = requested
+            .iter()
+            .map(|requested| result(broker, requested, include));
         response.results = results.collect();
         ApiResponse::DescribeConfigs(Box::new(response.into()))
     })
 }
 
 /// Merges duplicate resources, taking the union of their keys.
-fn each_once(resources: Vec<DescribeConfigsResource>) -> Vec<Asked> {
-    let mut all: Vec<Asked> = Vec::new();
-    let mut places = BTreeMap::new();
+fn deduplicate(resources: Vec<DescribeConfigsResource>) -> Vec<RequestedResource> {
+    let mut all: Vec<RequestedResource> = Vec::new();
+    let mut indexes = BTreeMap::new();
     for resource in resources {
         let (kind, name) = (resource.resource_type, resource.resource_name);
         // A null or empty list means all keys.
         let keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
         let keys = keys.map(BTreeSet::from_iter);
-        let place = *places.entry((kind, name.clone())).or_insert(all.len());
-        match all.get_mut(place) {
-            None => all.push(Asked { kind, name, keys }),
-            Some(asked) => {
-                let both = asked.keys.take().zip(keys);
-                asked.keys = both.map(|(mut all, more)| {
+        let index = *indexes.entry((kind, name.clone())).or_insert(all.len());
+        match all.get_mut(index) {
+            None => all.push(RequestedResource { kind, name, keys }),
+            Some(requested) => {
+                let both = requested.keys.take().zip(keys);
+                requested.keys = both.map(|(mut all, more)| {
                     all.extend(more);
                     all
                 });
@@ -115,101 +117,114 @@ fn each_once(resources: Vec<DescribeConfigsResource>) -> Vec<Asked> {
     all
 }
 
-fn result(broker: &Broker, asked: &Asked, wish: Wish) -> DescribeConfigsResult {
+fn result(
+    broker: &Broker,
+    requested: &RequestedResource,
+    include: Include,
+) -> DescribeConfigsResult {
     let mut result = DescribeConfigsResult::default();
-    result.resource_type = asked.kind;
-    result.resource_name = asked.name.clone();
-    match describe(broker, asked) {
+    result.resource_type = requested.kind;
+    result.resource_name = requested.name.clone();
+    match describe(broker, requested) {
         Ok(described) => {
             result.error_message = Some(StrBytes::default());
-            let keys = asked.keys.as_ref();
+            let keys = requested.keys.as_ref();
             let is_wanted =
-                |one: &Described| keys.is_none_or(|keys| keys.contains(one.name.as_bytes()));
+                |one: &ConfigInfo| keys.is_none_or(|keys| keys.contains(one.name.as_bytes()));
             let wanted = described.into_iter().filter(is_wanted);
-            result.configs = wanted.map(|one| entry(one, wish)).collect();
+            result.configs = wanted.map(|one| entry(one, include)).collect();
         }
-        Err(refusal) => {
-            result.error_code = refusal.code.code();
-            result.error_message = Some(StrBytes::from_string(refusal.message));
+        Err(rejection) => {
+            result.error_code = rejection.code.code();
+            result.error_message = Some(StrBytes::from_string(rejection.message));
         }
     }
     result
 }
 
-fn describe(broker: &Broker, asked: &Asked) -> Result<Vec<Described>, Refusal> {
-    if config_resource::has_no_configs(broker, asked.kind, &asked.name)? {
+fn describe(broker: &Broker, requested: &RequestedResource) -> Result<Vec<ConfigInfo>, Rejection> {
+    if config_resource::has_no_configs(broker, requested.kind, &requested.name)? {
         return Ok(Vec::new());
     }
-    match config_resource::find(broker, asked.kind, &asked.name)? {
+    match config_resource::find(broker, requested.kind, &requested.name)? {
         Resource::Topic(name) => {
             if !broker.valid_topic_name(&name) {
                 let message = format!("Topic name is invalid: {name:?}");
-                return Err(Refusal::new(ResponseError::InvalidTopicException, message));
+                return Err(Rejection::new(
+                    ResponseError::InvalidTopicException,
+                    message,
+                ));
             }
-            let topic = broker.topic_by_name(&asked.name).ok_or_else(|| {
+            let topic = broker.topic_by_name(&requested.name).ok_or_else(|| {
                 let message = "This server does not host this topic-partition.";
-                Refusal::new(ResponseError::UnknownTopicOrPartition, message)
+                Rejection::new(ResponseError::UnknownTopicOrPartition, message)
             })?;
             let is_set = |key: &&TopicKey| topic.configs.contains_key(key.name);
             let rows = TOPIC_KEYS.iter().chain(UNLISTED.iter().filter(is_set));
             Ok(rows
-                .map(|key| of_topic(broker, &topic.configs, key))
+                .map(|key| topic_config(broker, &topic.configs, key))
                 .collect())
         }
         Resource::Group(group) => {
             let set = broker.group_configs(&group);
-            let one = |name| of_group(broker, name, set.get(name));
+            let one = |name| group_config(broker, name, set.get(name));
             Ok(Timing::CONFIGS.into_iter().filter_map(one).collect())
         }
-        Resource::EveryBroker => {
+        Resource::ClusterDefault => {
             let configs = broker.broker_configs();
             let set = configs.get("").into_iter().flatten();
             let one = |(name, value): (&String, &String)| {
                 dynamic(
                     name,
-                    vec![(name.clone().into(), value.clone(), Source::EveryBroker)],
+                    vec![(name.clone().into(), value.clone(), Source::ClusterDefault)],
                 )
             };
             Ok(set.map(one).collect())
         }
         Resource::Broker => {
             let used = keys::all().filter(|key| key.effect == Effect::Used);
-            let used = used.map(|key| of_broker(broker, key.name, key));
-            let others = KAFKA_KEYS.iter().filter_map(|key| of_kafka(broker, key));
+            let used = used.map(|key| broker_config(broker, key.name, key));
+            let others = KAFKA_KEYS
+                .iter()
+                .filter_map(|key| kafka_config(broker, key));
             let configs = broker.broker_configs();
             let set = ["", &broker.id().0.to_string()].map(|name| configs.get(name));
             let set = set.into_iter().flatten().flat_map(BTreeMap::keys);
             let unlisted: BTreeSet<_> = set.filter(|name| kafka::find(name).is_none()).collect();
             let unlisted = unlisted.into_iter();
-            let unlisted = unlisted.map(|name| dynamic(name, given(broker, name.clone())));
+            let unlisted =
+                unlisted.map(|name| dynamic(name, explicit_values(broker, name.clone())));
             Ok(used.chain(others).chain(unlisted).collect())
         }
     }
 }
 
 /// The name, effective value and source code of every config of a topic with these overrides.
-pub(super) fn in_force(
+pub(super) fn effective_configs(
     broker: &Broker,
     configs: &BTreeMap<String, String>,
 ) -> Vec<(&'static str, String, i8)> {
-    let in_force = TOPIC_KEYS.iter().filter_map(|key| {
-        let (_, value, source) = of_topic(broker, configs, key).values.into_iter().next()?;
+    let effective = TOPIC_KEYS.iter().filter_map(|key| {
+        let (_, value, source) = topic_config(broker, configs, key)
+            .values
+            .into_iter()
+            .next()?;
         Some((key.name, value, source.code()))
     });
-    in_force.collect()
+    effective.collect()
 }
 
-fn of_topic(broker: &Broker, configs: &BTreeMap<String, String>, key: &TopicKey) -> Described {
+fn topic_config(broker: &Broker, configs: &BTreeMap<String, String>, key: &TopicKey) -> ConfigInfo {
     let mut values = Vec::new();
     if let Some(value) = configs.get(key.name) {
         values.push((key.name.into(), value.clone(), Source::Topic));
     }
     if let Some(name) = key.broker {
-        values.extend(given(broker, name));
+        values.extend(explicit_values(broker, name));
     }
     let default = key.broker.unwrap_or(key.name);
     values.push((default.into(), key.default.to_owned(), Source::Default));
-    Described {
+    ConfigInfo {
         name: key.name.into(),
         config_type: key.config_type,
         documentation: Cow::Borrowed(key.doc),
@@ -219,9 +234,9 @@ fn of_topic(broker: &Broker, configs: &BTreeMap<String, String>, key: &TopicKey)
     }
 }
 
-fn of_group(broker: &Broker, name: &'static str, set: Option<&String>) -> Option<Described> {
+fn group_config(broker: &Broker, name: &'static str, set: Option<&String>) -> Option<ConfigInfo> {
     let [default, ..] = groups::broker_keys(name);
-    let mut described = of_broker(broker, name, keys::find(&default)?);
+    let mut described = broker_config(broker, name, keys::find(&default)?);
     let set = set.map(|value| (name.into(), value.clone(), Source::Group));
     described.values.splice(..0, set);
     described.read_only = false;
@@ -229,12 +244,12 @@ fn of_group(broker: &Broker, name: &'static str, set: Option<&String>) -> Option
 }
 
 /// The explicitly set values of a broker config, in order of precedence.
-fn given(broker: &Broker, name: impl Into<Name>) -> Vec<(Name, String, Source)> {
+fn explicit_values(broker: &Broker, name: impl Into<Name>) -> Vec<(Name, String, Source)> {
     let (name, configs) = (name.into(), broker.broker_configs());
     let set = |broker: &str| Some(configs.get(broker)?.get(&*name)?.as_str());
     let values = [
         (set(&broker.id().0.to_string()), Source::Broker),
-        (set(""), Source::EveryBroker),
+        (set(""), Source::ClusterDefault),
         (
             broker.config().settings.configured(&name),
             Source::StaticBroker,
@@ -245,10 +260,10 @@ fn given(broker: &Broker, name: impl Into<Name>) -> Vec<(Name, String, Source)> 
 }
 
 /// A dynamic broker config. As in Kafka, one of unknown type counts as a secret.
-fn dynamic(name: &str, values: Vec<(Name, String, Source)>) -> Described {
+fn dynamic(name: &str, values: Vec<(Name, String, Source)>) -> ConfigInfo {
     let config_type = kafka::find(name).map(|key| key.config_type);
     let config_type = config_type.or_else(|| ranges::dynamic_type(name));
-    Described {
+    ConfigInfo {
         name: name.to_owned().into(),
         config_type: config_type.unwrap_or(ConfigType::Password),
         documentation: find_dynamic(name)
@@ -265,15 +280,15 @@ fn is_read_only(name: &str) -> bool {
 }
 
 /// Describes a Kafka key that Fencepost ignores, or that is an alias of one of its own keys.
-fn of_kafka(broker: &Broker, key: &'static KafkaKey) -> Option<Described> {
+fn kafka_config(broker: &Broker, key: &'static KafkaKey) -> Option<ConfigInfo> {
     let Some(why) = keys::ignored_because(key.name) else {
         let row = keys::find(key.name).filter(|row| row.name != key.name)?;
-        return Some(of_broker(broker, key.name, row));
+        return Some(broker_config(broker, key.name, row));
     };
-    let mut values = given(broker, key.name);
+    let mut values = explicit_values(broker, key.name);
     let default = key.default.into_iter();
     values.extend(default.map(|value| (key.name.into(), value.to_owned(), Source::Default)));
-    Some(Described {
+    Some(ConfigInfo {
         name: key.name.into(),
         config_type: key.config_type,
         documentation: Cow::Owned(format!("Has no effect in Fencepost: {why}.")),
@@ -283,8 +298,8 @@ fn of_kafka(broker: &Broker, key: &'static KafkaKey) -> Option<Described> {
     })
 }
 
-fn of_broker(broker: &Broker, name: &'static str, key: &'static Key) -> Described {
-    let mut values = given(broker, key.name);
+fn broker_config(broker: &Broker, name: &'static str, key: &'static Key) -> ConfigInfo {
+    let mut values = explicit_values(broker, key.name);
     values.push((key.name.into(), key.default.to_owned(), Source::Default));
     let own_type = || match key.kind {
         Kind::Int { max, .. } if max > i64::from(i32::MAX) => ConfigType::Long,
@@ -293,7 +308,7 @@ fn of_broker(broker: &Broker, name: &'static str, key: &'static Key) -> Describe
         Kind::Bool => ConfigType::Boolean,
         Kind::Text | Kind::Choice(_) | Kind::Any => ConfigType::String,
     };
-    Described {
+    ConfigInfo {
         name: name.into(),
         config_type: kafka::find(name).map_or_else(own_type, |key| key.config_type),
         documentation: Cow::Borrowed(key.doc),
@@ -303,7 +318,7 @@ fn of_broker(broker: &Broker, name: &'static str, key: &'static Key) -> Describe
     }
 }
 
-fn entry(described: Described, wish: Wish) -> DescribeConfigsResourceResult {
+fn entry(described: ConfigInfo, include: Include) -> DescribeConfigsResourceResult {
     let mut entry = DescribeConfigsResourceResult::default();
     entry.name = text(&described.name);
     entry.read_only = described.read_only;
@@ -314,14 +329,14 @@ fn entry(described: Described, wish: Wish) -> DescribeConfigsResourceResult {
     let shown = |value: &str| (!is_sensitive).then(|| text(value));
     entry.config_source = Source::Default.code();
     entry.documentation = None;
-    if wish.documentation {
+    if include.documentation {
         entry.documentation = Some(StrBytes::from_string(described.documentation.into_owned()));
     }
     if let Some((_, value, source)) = described.values.first() {
         entry.value = shown(value);
         entry.config_source = source.code();
     }
-    if wish.synonyms {
+    if include.synonyms {
         let bare = described.bare_default;
         let values = described.values.into_iter();
         let values = values.filter(|(.., source)| !(bare && *source == Source::Default));
@@ -343,7 +358,7 @@ impl Source {
         match self {
             Self::Topic => 1,
             Self::Broker => 2,
-            Self::EveryBroker => 3,
+            Self::ClusterDefault => 3,
             Self::StaticBroker => 4,
             Self::Default => 5,
             Self::Group => 8,

@@ -12,7 +12,7 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 
 use super::shared::operations;
-use super::{bounded, text};
+use super::{stage_within_budget, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -27,17 +27,22 @@ pub(crate) fn handle(
     let mut seen = BTreeSet::new();
     let mut groups = request.groups;
     groups.retain(|group| seen.insert(group.clone()));
-    bounded(broker, context, move |broker| {
+    stage_within_budget(broker, context, move |broker| {
         let groups = groups.iter();
-        let described = groups.map(|group| one(broker, group, version, operations));
+        let described = groups.map(|group| describe_group(broker, group, version, operations));
         let response = DescribeGroupsResponse::default().with_groups(described.collect());
         ApiResponse::DescribeGroups(Box::new(response.into()))
     })
 }
 
-fn one(broker: &Broker, group: &GroupId, version: i16, operations: bool) -> DescribedGroup {
+fn describe_group(
+    broker: &Broker,
+    group: &GroupId,
+    version: i16,
+    operations: bool,
+) -> DescribedGroup {
     let mut described = match broker.groups().describe(group) {
-        Ok(Some(described)) => shown(described),
+        Ok(Some(described)) => described_group(described),
         Ok(None) => missing(version),
         Err(error) => DescribedGroup::default().with_error_code(error_code::group(error).code()),
     };
@@ -58,7 +63,7 @@ fn missing(version: i16) -> DescribedGroup {
         .with_error_message(Some(text(&error.to_string())))
 }
 
-fn shown(group: Described) -> DescribedGroup {
+fn described_group(group: Described) -> DescribedGroup {
     DescribedGroup::default()
         .with_group_id(GroupId::default())
         .with_group_state(text(group.state.name()))

@@ -17,13 +17,13 @@ use kafka_protocol::protocol::StrBytes;
 use store_adapter::ids::LogId;
 use store_adapter::volume::Space;
 
-use super::{in_turn, text};
+use super::{build_within_budget, text};
 use crate::broker::{Broker, HostedTopic};
 use crate::partition::Partition;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// The requested partitions by topic; `None` for all.
-type Wanted = Option<BTreeMap<StrBytes, BTreeSet<i32>>>;
+type PartitionFilter = Option<BTreeMap<StrBytes, BTreeSet<i32>>>;
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -31,34 +31,34 @@ pub(crate) fn handle(
     request: DescribeLogDirsRequest,
 ) -> Staged<ApiResponse> {
     let (broker, version) = (Arc::clone(broker), context.version);
-    let wanted = request.topics.map(each_once);
+    let requested = request.topics.map(deduplicate);
     Staged::Later(Box::pin(async move {
         let space = broker.space().await;
-        let cut = cut(&broker, &wanted).await;
-        in_turn(&broker, version, |broker| {
+        let start_bytes = log_start_bytes(&broker, &requested).await;
+        build_within_budget(&broker, version, |broker| {
             let mut response = DescribeLogDirsResponse::default();
-            response.results = vec![directory(broker, &wanted, &cut, space)];
+            response.results = vec![directory(broker, &requested, &start_bytes, space)];
             ApiResponse::DescribeLogDirs(Box::new(response.into()))
         })
         .await
     }))
 }
 
-fn each_once(topics: Vec<DescribableLogDirTopic>) -> BTreeMap<StrBytes, BTreeSet<i32>> {
-    let mut wanted: BTreeMap<StrBytes, BTreeSet<i32>> = BTreeMap::new();
+fn deduplicate(topics: Vec<DescribableLogDirTopic>) -> BTreeMap<StrBytes, BTreeSet<i32>> {
+    let mut requested: BTreeMap<StrBytes, BTreeSet<i32>> = BTreeMap::new();
     for topic in topics {
-        let partitions = wanted.entry(topic.topic.0).or_default();
+        let partitions = requested.entry(topic.topic.0).or_default();
         partitions.extend(topic.partitions);
     }
-    wanted
+    requested
 }
 
 /// The requested topics that exist.
-fn topics(broker: &Broker, wanted: &Wanted) -> Vec<Arc<HostedTopic>> {
-    match wanted {
+fn topics(broker: &Broker, requested: &PartitionFilter) -> Vec<Arc<HostedTopic>> {
+    match requested {
         None => broker.topics(),
-        Some(wanted) => {
-            let named = wanted.keys();
+        Some(requested) => {
+            let named = requested.keys();
             named
                 .filter_map(|name| broker.topic_by_name(name))
                 .collect()
@@ -69,10 +69,12 @@ fn topics(broker: &Broker, wanted: &Wanted) -> Vec<Arc<HostedTopic>> {
 /// The requested partitions of a topic, with their indexes.
 fn partitions<'a>(
     topic: &'a HostedTopic,
-    wanted: &Wanted,
+    requested: &PartitionFilter,
 ) -> impl Iterator<Item = (i32, &'a Arc<Partition>)> {
-    let wanted = wanted.as_ref().map(|wanted| wanted.get(&topic.name));
-    let is_wanted = move |index: &i32| match wanted {
+    let requested = requested
+        .as_ref()
+        .map(|requested| requested.get(&topic.name));
+    let is_wanted = move |index: &i32| match requested {
         None => true,
         Some(of_topic) => of_topic.is_some_and(|indices| indices.contains(index)),
     };
@@ -81,24 +83,24 @@ fn partitions<'a>(
 }
 
 /// Each partition's bytes near its log start offset, which the store's size omits. Needs I/O.
-async fn cut(broker: &Broker, wanted: &Wanted) -> BTreeMap<LogId, u64> {
-    let mut cut = BTreeMap::new();
-    for topic in topics(broker, wanted) {
-        for (_, partition) in partitions(&topic, wanted) {
+async fn log_start_bytes(broker: &Broker, requested: &PartitionFilter) -> BTreeMap<LogId, u64> {
+    let mut start_bytes = BTreeMap::new();
+    for topic in topics(broker, requested) {
+        for (_, partition) in partitions(&topic, requested) {
             // After a read error these bytes are omitted; a later request counts them.
             let bytes = partition.cut_bytes().await.unwrap_or(0);
             if bytes > 0 {
-                cut.insert(partition.id(), bytes);
+                start_bytes.insert(partition.id(), bytes);
             }
         }
     }
-    cut
+    start_bytes
 }
 
 fn directory(
     broker: &Broker,
-    wanted: &Wanted,
-    cut: &BTreeMap<LogId, u64>,
+    requested: &PartitionFilter,
+    start_bytes: &BTreeMap<LogId, u64>,
     space: Option<Space>,
 ) -> DescribeLogDirsResult {
     let mut directory = DescribeLogDirsResult::default();
@@ -107,19 +109,19 @@ fn directory(
         directory.error_code = ResponseError::KafkaStorageError.code();
         return directory;
     };
-    directory.total_bytes = number(total);
-    directory.usable_bytes = number(free);
-    for topic in topics(broker, wanted) {
+    directory.total_bytes = to_i64(total);
+    directory.usable_bytes = to_i64(free);
+    for topic in topics(broker, requested) {
         let mut described = DescribeLogDirsTopic::default();
         described.name = TopicName(topic.name.clone());
-        for (index, partition) in partitions(&topic, wanted) {
+        for (index, partition) in partitions(&topic, requested) {
             let Some(size) = broker.size_of(partition) else {
                 continue;
             };
-            let cut = cut.get(&partition.id()).copied().unwrap_or(0);
+            let start_bytes = start_bytes.get(&partition.id()).copied().unwrap_or(0);
             let mut one = DescribeLogDirsPartition::default();
             one.partition_index = index;
-            one.partition_size = number(size.bytes.saturating_add(cut));
+            one.partition_size = to_i64(size.bytes.saturating_add(start_bytes));
             described.partitions.push(one);
         }
         if !described.partitions.is_empty() {
@@ -129,6 +131,6 @@ fn directory(
     directory
 }
 
-fn number(bytes: u64) -> i64 {
+fn to_i64(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }

@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::{bounded, in_turn, text};
+use super::{build_within_budget, stage_within_budget, text};
 use crate::broker::Broker;
 use crate::broker::link::Link;
 use crate::broker::link::message::{Producer, Request, Response};
@@ -39,14 +39,14 @@ pub(crate) fn handle(
             .retain(|index| seen.insert((name.clone(), *index)));
     }
     let Some(link) = broker.cluster_link().cloned() else {
-        return bounded(broker, context, move |broker| {
+        return stage_within_budget(broker, context, move |broker| {
             response(broker, &topics, &Remote::new())
         });
     };
     let (broker, version) = (broker.clone(), context.version);
     Staged::Later(Box::pin(async move {
-        let remote = ask_leaders(&broker, &link, &topics).await;
-        in_turn(&broker, version, |broker| {
+        let remote = query_leaders(&broker, &link, &topics).await;
+        build_within_budget(&broker, version, |broker| {
             response(broker, &topics, &remote)
         })
         .await
@@ -56,7 +56,7 @@ pub(crate) fn handle(
 /// The producers of partitions that other brokers lead.
 type Remote = BTreeMap<(String, i32), Vec<Producer>>;
 
-async fn ask_leaders(broker: &Broker, link: &Link, topics: &[TopicRequest]) -> Remote {
+async fn query_leaders(broker: &Broker, link: &Link, topics: &[TopicRequest]) -> Remote {
     let (assignment, mut foreign) = (link.node().view().assignment.clone(), Vec::new());
     for topic in topics {
         let leader = |index: i32| assignment.leader(&topic.name, index.try_into().ok()?);
@@ -69,28 +69,29 @@ async fn ask_leaders(broker: &Broker, link: &Link, topics: &[TopicRequest]) -> R
         for (_, response) in link.call_all(&Request::Producers(foreign.clone())).await {
             if let Ok(Response::Producers(found)) = response {
                 let found = foreign.iter().cloned().zip(found);
-                remote.extend(found.filter_map(|(place, found)| Some((place, found?))));
+                remote.extend(found.filter_map(|(key, found)| Some((key, found?))));
             }
         }
     }
     remote
 }
 
-/// Responds to another broker's [`ask_leaders`].
+/// Responds to another broker's [`query_leaders`].
 pub(super) fn serve(broker: &Broker, partitions: &[(String, i32)]) -> Response {
-    let led = |(topic, index): &(String, i32)| producers(broker, &text(topic).into(), *index).ok();
-    Response::Producers(partitions.iter().map(led).collect())
+    let local_producers =
+        |(topic, index): &(String, i32)| producers(broker, &text(topic).into(), *index).ok();
+    Response::Producers(partitions.iter().map(local_producers).collect())
 }
 
 fn response(broker: &Broker, topics: &[TopicRequest], remote: &Remote) -> ApiResponse {
-    let topics = topics.iter().map(|asked| {
-        let partitions = asked.partition_indexes.iter().map(|&index| {
-            let remote = || remote.get(&(asked.name.to_string(), index)).cloned();
-            let found = producers(broker, &asked.name, index);
+    let topics = topics.iter().map(|topic| {
+        let partitions = topic.partition_indexes.iter().map(|&index| {
+            let remote = || remote.get(&(topic.name.to_string(), index)).cloned();
+            let found = producers(broker, &topic.name, index);
             partition(index, found.or_else(|error| remote().ok_or(error)))
         });
         TopicResponse::default()
-            .with_name(asked.name.clone())
+            .with_name(topic.name.clone())
             .with_partitions(partitions.collect())
     });
     let response = DescribeProducersResponse::default().with_topics(topics.collect());
@@ -142,6 +143,7 @@ fn producers(
         coordinator_epoch: entry.coordinator_epoch,
         txn_first_offset: entry.current_txn_first_offset,
     };
-    let (_, shown) = partition.look(|producers| producers.producers().map(show).collect());
-    Ok(shown)
+    let (_, states) =
+        partition.with_producers(|producers| producers.producers().map(show).collect());
+    Ok(states)
 }

@@ -18,8 +18,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::bounded;
 use super::shared::operations;
+use super::stage_within_budget;
 use crate::broker::{Broker, HostedTopic};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -34,10 +34,10 @@ pub(crate) fn handle(
     request: DescribeTopicPartitionsRequest,
 ) -> Staged<ApiResponse> {
     let access = broker.access(context);
-    bounded(broker, context, move |broker| {
+    stage_within_budget(broker, context, move |broker| {
         let response = match plan(broker, &request) {
             Ok(plan) => page(broker, &plan, &access),
-            Err(code) => refused(&request, code),
+            Err(code) => error_response(&request, code),
         };
         ApiResponse::DescribeTopicPartitions(Box::new(response.into()))
     })
@@ -94,7 +94,7 @@ fn start(cursor: &Asked) -> Result<(StrBytes, usize), ResponseError> {
 }
 
 /// The response to an invalid cursor. There is no top-level error code, so each topic gets it.
-fn refused(
+fn error_response(
     request: &DescribeTopicPartitionsRequest,
     code: ResponseError,
 ) -> DescribeTopicPartitionsResponse {
@@ -102,7 +102,7 @@ fn refused(
     response.next_cursor = None;
     let topics = request.topics.iter();
     response.topics = topics
-        .map(|asked| missing(asked.name.0.clone(), code))
+        .map(|topic| missing(topic.name.0.clone(), code))
         .collect();
     response
 }
@@ -111,13 +111,13 @@ fn page(broker: &Broker, plan: &Plan, access: &Access) -> DescribeTopicPartition
     let mut response = DescribeTopicPartitionsResponse::default();
     response.next_cursor = None;
     let mut left = plan.limit;
-    let is_shown = |name: &&StrBytes| !plan.all || access.has(Describe, Topic, name);
+    let is_shown = |name: &&StrBytes| !plan.all || access.allows(Describe, Topic, name);
     for name in plan.names.iter().filter(is_shown) {
         if left == 0 {
             response.next_cursor = Some(cursor(name, 0));
             break;
         }
-        if !access.may(Describe, Topic, name) {
+        if !access.authorize(Describe, Topic, name) {
             let denied = ResponseError::TopicAuthorizationFailed;
             response.topics.push(missing(name.clone(), denied));
             continue;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coordinator::machine::txn::{self, Shown, TxnError};
+use coordinator::machine::txn::{self, TxnError, TxnView};
 use coordinator::slot_hash::fnv1a32;
 use coordinator::volume::format::GROUP_SLOTS;
 use kafka_protocol::error::ResponseError;
@@ -28,9 +28,9 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     request: &DescribeTransactionsRequest,
 ) -> Staged<ApiResponse> {
-    let one = |id: &TransactionalId| {
+    let describe_id = |id: &TransactionalId| {
         let mut state = match describe(broker, id) {
-            Ok(found) => shown(found),
+            Ok(found) => transaction_state(found),
             Err(code) => TransactionState::default().with_error_code(code.code()),
         };
         state.transactional_id = TransactionalId(text(id));
@@ -39,23 +39,23 @@ pub(crate) fn handle(
     // Skip duplicate IDs, which could inflate the response.
     let mut seen = BTreeSet::new();
     let ids = request.transactional_ids.iter();
-    let states = ids.filter(|id| seen.insert(*id)).map(one).collect();
+    let states = ids.filter(|id| seen.insert(*id)).map(describe_id).collect();
     let response = DescribeTransactionsResponse::default().with_transaction_states(states);
     Staged::Now(ApiResponse::DescribeTransactions(Box::new(response)))
 }
 
-fn describe(broker: &Broker, id: &str) -> Result<Shown, ResponseError> {
+fn describe(broker: &Broker, id: &str) -> Result<TxnView, ResponseError> {
     if id.is_empty() {
         return Err(error_code::txn(TxnError::InvalidRequest));
     }
     let entry = broker.txns().describe(id).map_err(error_code::txn)?;
     let entry = entry.ok_or(ResponseError::TransactionalIdNotFound)?;
-    Ok(txn::shown(&entry))
+    Ok(txn::view_of(&entry))
 }
 
-fn shown(shown: Shown) -> TransactionState {
-    let mut topics: BTreeMap<Arc<str>, BTreeSet<i32>> = shown.partitions;
-    for group in &shown.groups {
+fn transaction_state(transaction_state: TxnView) -> TransactionState {
+    let mut topics: BTreeMap<Arc<str>, BTreeSet<i32>> = transaction_state.partitions;
+    for group in &transaction_state.groups {
         let slot = fnv1a32(group.as_bytes()) % GROUP_SLOTS;
         let slots = topics.entry(Arc::from(OFFSETS_TOPIC)).or_default();
         slots.insert(i32::try_from(slot).unwrap_or(0));
@@ -66,10 +66,10 @@ fn shown(shown: Shown) -> TransactionState {
             .with_partitions(partitions.into_iter().collect())
     });
     TransactionState::default()
-        .with_transaction_state(text(shown.state.name()))
-        .with_transaction_timeout_ms(shown.timeout_ms)
-        .with_transaction_start_time_ms(shown.start_ms.unwrap_or(-1))
-        .with_producer_id(ProducerId(shown.pid.0))
-        .with_producer_epoch(shown.epoch.0)
+        .with_transaction_state(text(transaction_state.state.name()))
+        .with_transaction_timeout_ms(transaction_state.timeout_ms)
+        .with_transaction_start_time_ms(transaction_state.start_ms.unwrap_or(-1))
+        .with_producer_id(ProducerId(transaction_state.pid.0))
+        .with_producer_epoch(transaction_state.epoch.0)
         .with_topics(topics.collect())
 }

@@ -26,10 +26,10 @@ pub(crate) fn handle(
         response.error_code = ResponseError::InvalidRequest.code();
     }
     for topic in request.topic_partitions.iter().flatten() {
-        let mut answered = ReplicaElectionResult::default();
-        answered.topic = topic.topic.clone();
+        let mut topic_result = ReplicaElectionResult::default();
+        topic_result.topic = topic.topic.clone();
         let results = topic.partitions.iter();
-        answered.partition_result = results
+        topic_result.partition_result = results
             .map(|index| {
                 let (code, why) = outcome(broker, request.election_type, &topic.topic, *index);
                 let mut result = PartitionResult::default();
@@ -39,7 +39,7 @@ pub(crate) fn handle(
                 result
             })
             .collect();
-        response.replica_election_results.push(answered);
+        response.replica_election_results.push(topic_result);
     }
     Staged::Now(ApiResponse::ElectLeaders(Box::new(response)))
 }

@@ -29,7 +29,7 @@ pub(crate) fn handle(
         commit: request.committed,
         client: Some(txn_request::client(context)),
     };
-    txn_request::begun(async move {
+    txn_request::start(async move {
         let ended = if id.is_empty() {
             Err(TxnError::InvalidRequest)
         } else {
@@ -39,7 +39,7 @@ pub(crate) fn handle(
         // arrives after it is reported as fenced, because the client broke no protocol rule.
         let Session { pid, epoch } = request.session;
         let is_fenced = || request.commit && broker.fences().table().is_stale(pid, epoch);
-        answer(match ended {
+        build_response(match ended {
             Err(TxnError::InvalidTxnState) if request.version >= 5 && is_fenced() => {
                 Err(TxnError::ProducerFenced)
             }
@@ -48,7 +48,7 @@ pub(crate) fn handle(
     })
 }
 
-fn answer(ended: Result<EndReply, TxnError>) -> ApiResponse {
+fn build_response(ended: Result<EndReply, TxnError>) -> ApiResponse {
     let mut response = EndTxnResponse::default();
     match ended {
         Ok(Some(next)) => {

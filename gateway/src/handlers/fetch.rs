@@ -25,27 +25,29 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::sync::OwnedSemaphorePermit;
 use uuid::Uuid;
 
-use self::poll::{beside_records, poll};
+use self::poll::{overhead_bytes, poll};
 use super::text;
-use crate::broker::fetch_session::{Answered, FetchKey, FetchWish, SessionError, SessionRequest};
-use crate::broker::{Broker, Confirmed, HostedTopic};
+use crate::broker::fetch_session::{
+    FetchKey, FetchParams, ResponseSummary, SessionError, SessionRequest,
+};
+use crate::broker::{Broker, HostedTopic, OwnershipChecks};
 use crate::handlers::error_code;
 use crate::partition::{Isolation, Partition, ReadError};
-use crate::protocol::answer_budget::AnswerRoom;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::response_budget::ResponseReservation;
 use crate::protocol::wire::fetch::{FetchPartitionReply, FetchReply, FetchTopicReply};
 
 /// First version whose responses include the current leader.
 const LEADERS_FROM: i16 = 16;
 
 /// Up to this many partitions, a request's per-partition memory (about 30 KiB) is not budgeted.
-const FEW: usize = 64;
+const UNBUDGETED_PARTITIONS_MAX: usize = 64;
 
 /// Bytes of memory per partition of a waiting long poll.
-const WAITING: usize = 512;
+const POLL_BYTES_PER_PARTITION: usize = 512;
 
 /// Partitions processed per acquisition of the session cache lock.
-const NEWS_AT_ONCE: usize = 256;
+const PARTITIONS_PER_LOCK: usize = 256;
 
 /// Parameters that apply to the whole request.
 #[derive(Debug, Clone, Copy)]
@@ -60,7 +62,7 @@ struct Limits {
 /// A partition to fetch: its fetch parameters, and the open partition or an error code.
 struct Target {
     key: FetchKey,
-    wish: FetchWish,
+    params: FetchParams,
     topic: Option<Arc<HostedTopic>>,
     partition: Result<Arc<Partition>, ResponseError>,
 }
@@ -79,65 +81,69 @@ pub(crate) fn handle(
     let plan = broker.sessions().lock().plan(session, now_ms, random);
     let plan = match plan {
         Ok(plan) => plan,
-        Err(error) => return Staged::Now(refused(error)),
+        Err(error) => return Staged::Now(session_error_response(error)),
     };
     // The request's buffer is not kept, so a long poll can be parked: it trades its share of the
     // request budget for its connection's own allowance. One with many partitions also needs long
     // poll memory. An unparked poll ends early when another request needs its share.
-    let kept = room_to_wait(broker, plan.wishes.len());
-    let parked = kept.as_ref().and_then(|_| context.admitted.parked());
+    let poll_permit = reserve_poll_memory(broker, plan.wishes.len());
+    let parked = poll_permit.as_ref().and_then(|_| context.admitted.parked());
     let is_parked = parked.is_some();
-    let held = parked.unwrap_or_else(|| context.admitted.clone());
+    let admitted = parked.unwrap_or_else(|| context.admitted.clone());
     let access = broker.access(context);
     let is_replica = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
-    let of_replica = is_replica.then(|| access.may_on_cluster(Operation::ClusterAction));
+    let replica_allowed = is_replica.then(|| access.authorize_cluster(Operation::ClusterAction));
     let broker = broker.clone();
-    let frame = Frame {
+    let response_context = ResponseContext {
         version: context.version,
         listener: context.connection.listener,
         session_id: plan.session_id,
         incremental: plan.incremental,
     };
-    let answer = Box::pin(async move {
-        let wishes = plan.wishes.into_iter();
-        let mut targets: Vec<Target> = wishes
-            .map(|wish| Target::new(&broker, wish, by_id))
+    let response = Box::pin(async move {
+        let partitions = plan.wishes.into_iter();
+        let mut targets: Vec<Target> = partitions
+            .map(|params| Target::new(&broker, params, by_id))
             .collect();
         if access.is_restricted() {
-            let may_read = |name: &str| access.may(Operation::Read, Resource::Topic, name);
+            let may_read = |name: &str| access.authorize(Operation::Read, Resource::Topic, name);
             deny(&mut targets, by_id, |name| {
-                of_replica.unwrap_or_else(|| may_read(name))
+                replica_allowed.unwrap_or_else(|| may_read(name))
             });
         }
         if is_replica {
             targets.iter_mut().for_each(Target::reject_follower);
         }
-        let wanted = (!is_parked).then_some(&held);
-        let mut look = poll(&broker, &mut targets, limits, wanted).await;
-        confirm_resets(&broker, &targets, &mut look.replies).await;
-        let is_wide = targets.len() > FEW;
-        let mut reply = assemble(&broker, &frame, targets, look.replies);
-        let mut room = look.room;
-        if is_wide {
-            let named = reply.topics.iter().map(|topic| topic.partitions.len());
-            let beside = beside_records(named.sum());
-            match &mut room {
-                Some(room) => {
+        let preemptible = (!is_parked).then_some(&admitted);
+        let mut result = poll(&broker, &mut targets, limits, preemptible).await;
+        confirm_resets(&broker, &targets, &mut result.replies).await;
+        let has_many_partitions = targets.len() > UNBUDGETED_PARTITIONS_MAX;
+        let mut reply = assemble(&broker, &response_context, targets, result.replies);
+        let mut reservation = result.reservation;
+        if has_many_partitions {
+            let counts = reply.topics.iter().map(|topic| topic.partitions.len());
+            let overhead = overhead_bytes(counts.sum());
+            match &mut reservation {
+                Some(reservation) => {
                     // Cannot fail: the reservation only shrinks.
-                    room.fit(look.bytes + beside);
+                    reservation.fit(result.bytes + overhead);
                 }
-                None if beside > 0 => room = Some(broker.answers().room(beside).await),
+                None if overhead > 0 => {
+                    reservation = Some(broker.response_budget().reserve(overhead).await)
+                }
                 None => {}
             }
         }
-        reply.room = room.map(AnswerRoom::from).unwrap_or_default();
-        drop((held, kept));
+        reply.room = reservation
+            .map(ResponseReservation::from)
+            .unwrap_or_default();
+        drop((admitted, poll_permit));
         ApiResponse::Fetch(Box::new(reply))
     });
     if is_parked {
-        Staged::Parked(answer)
+        Staged::Parked(response)
     } else {
-        Staged::Later(answer)
+        Staged::Later(response)
     }
 }
 
@@ -161,7 +167,7 @@ fn deny(targets: &mut [Target], by_id: bool, is_allowed: impl Fn(&str) -> bool) 
 
 /// Rechecks leadership before any response that makes a consumer reset its position (INV-V2).
 async fn confirm_resets(broker: &Broker, targets: &[Target], replies: &mut [FetchPartitionReply]) {
-    let mut confirmed = Confirmed::new();
+    let mut confirmed = OwnershipChecks::new();
     for (target, reply) in targets.iter().zip(replies) {
         let is_out_of_range = reply.error_code == ResponseError::OffsetOutOfRange.code();
         if let (Some(topic), Ok(partition)) = (&target.topic, &target.partition)
@@ -181,15 +187,15 @@ async fn confirm_resets(broker: &Broker, targets: &[Target], replies: &mut [Fetc
 }
 
 /// Reserves memory for a long poll on this many partitions; `None` if too little is free.
-fn room_to_wait(broker: &Broker, partitions: usize) -> Option<OwnedSemaphorePermit> {
-    let bytes = if partitions > FEW {
-        partitions.saturating_mul(WAITING)
+fn reserve_poll_memory(broker: &Broker, partitions: usize) -> Option<OwnedSemaphorePermit> {
+    let bytes = if partitions > UNBUDGETED_PARTITIONS_MAX {
+        partitions.saturating_mul(POLL_BYTES_PER_PARTITION)
     } else {
         0
     };
     let kib = u32::try_from(bytes / 1024).ok()?;
-    let room = Arc::clone(broker.wide_polls());
-    room.try_acquire_many_owned(kib).ok()
+    let budget = Arc::clone(broker.wide_polls());
+    budget.try_acquire_many_owned(kib).ok()
 }
 
 fn limits(broker: &Broker, request: &FetchRequest, by_id: bool) -> Limits {
@@ -206,7 +212,7 @@ fn limits(broker: &Broker, request: &FetchRequest, by_id: bool) -> Limits {
 
 fn session_request(request: &FetchRequest, by_id: bool) -> SessionRequest {
     let topic_id = |id: Uuid| if by_id { id } else { Uuid::nil() };
-    let mut wishes = Vec::new();
+    let mut partitions = Vec::new();
     for topic in &request.topics {
         // Copied: a session outlives the request and must not keep its buffer alive.
         let name = text(&topic.topic);
@@ -216,13 +222,13 @@ fn session_request(request: &FetchRequest, by_id: bool) -> SessionRequest {
                 name: name.clone(),
                 partition: partition.partition,
             };
-            let wish = FetchWish {
+            let params = FetchParams {
                 fetch_offset: partition.fetch_offset,
                 max_bytes: partition.partition_max_bytes,
                 current_leader_epoch: partition.current_leader_epoch,
                 last_fetched_epoch: partition.last_fetched_epoch,
             };
-            wishes.push((key, wish));
+            partitions.push((key, params));
         }
     }
     let mut forgotten = Vec::new();
@@ -237,12 +243,12 @@ fn session_request(request: &FetchRequest, by_id: bool) -> SessionRequest {
         session_id: request.session_id,
         epoch: request.session_epoch,
         by_id,
-        wishes,
+        wishes: partitions,
         forgotten,
     }
 }
 
-fn refused(error: SessionError) -> ApiResponse {
+fn session_error_response(error: SessionError) -> ApiResponse {
     let code = match error {
         SessionError::NotFound => ResponseError::FetchSessionIdNotFound,
         SessionError::InvalidEpoch => ResponseError::InvalidFetchSessionEpoch,
@@ -255,7 +261,7 @@ fn refused(error: SessionError) -> ApiResponse {
 }
 
 impl Target {
-    fn new(broker: &Broker, (key, wish): (FetchKey, FetchWish), by_id: bool) -> Self {
+    fn new(broker: &Broker, (key, params): (FetchKey, FetchParams), by_id: bool) -> Self {
         let topic = if by_id {
             let topic = broker.topic_by_id(key.topic_id);
             topic.ok_or(ResponseError::UnknownTopicId)
@@ -272,7 +278,7 @@ impl Target {
         };
         Self {
             key,
-            wish,
+            params,
             topic: topic.ok(),
             partition,
         }
@@ -283,7 +289,7 @@ impl Target {
         let Ok(partition) = &self.partition else {
             return;
         };
-        let epoch = self.wish.current_leader_epoch;
+        let epoch = self.params.current_leader_epoch;
         self.partition = Err(match partition.check_leader_epoch(epoch) {
             Err(error) => error_code::read(&error),
             Ok(()) if epoch == -1 => ResponseError::NotLeaderOrFollower,
@@ -292,25 +298,25 @@ impl Target {
     }
 
     /// Looks the partition up again if it has closed. Returns whether it was replaced or is gone.
-    fn has_changed(&mut self, broker: &Broker, by_id: bool) -> bool {
+    fn refresh(&mut self, broker: &Broker, by_id: bool) -> bool {
         let before = match &self.partition {
             Ok(partition) if partition.is_closed() => partition,
             Ok(_) | Err(_) => return false,
         };
-        let mut now = Self::new(broker, (self.key.clone(), self.wish), by_id);
-        if matches!(now.partition, Err(ResponseError::UnknownTopicId)) {
+        let mut current = Self::new(broker, (self.key.clone(), self.params), by_id);
+        if matches!(current.partition, Err(ResponseError::UnknownTopicId)) {
             // As in Kafka, because the topic ID was known when the request arrived.
-            now.partition = Err(ResponseError::UnknownTopicOrPartition);
+            current.partition = Err(ResponseError::UnknownTopicOrPartition);
         }
         let same = |led: &Arc<Partition>| Arc::ptr_eq(led, before);
-        let changed = !now.partition.as_ref().is_ok_and(same);
-        *self = now;
+        let changed = !current.partition.as_ref().is_ok_and(same);
+        *self = current;
         changed
     }
 }
 
 /// The request's version, listener and session, which shape the response.
-struct Frame {
+struct ResponseContext {
     version: i16,
     listener: usize,
     session_id: i32,
@@ -320,30 +326,30 @@ struct Frame {
 /// Groups the results by topic. An incremental response omits unchanged partitions.
 fn assemble(
     broker: &Broker,
-    frame: &Frame,
+    context: &ResponseContext,
     targets: Vec<Target>,
     replies: Vec<FetchPartitionReply>,
 ) -> FetchReply {
-    let session_id = frame.session_id;
-    let news = news(broker, session_id, &targets, &replies);
+    let session_id = context.session_id;
+    let changed = update_session(broker, session_id, &targets, &replies);
     let mut topics: Vec<FetchTopicReply> = Vec::new();
-    let mut place: BTreeMap<(Uuid, StrBytes), usize> = BTreeMap::new();
+    let mut topic_indexes: BTreeMap<(Uuid, StrBytes), usize> = BTreeMap::new();
     let mut node_endpoints: Vec<(i32, StrBytes, i32)> = Vec::new();
-    for ((target, mut reply), is_news) in targets.into_iter().zip(replies).zip(news) {
-        if frame.incremental && !is_news {
+    for ((target, mut reply), is_changed) in targets.into_iter().zip(replies).zip(changed) {
+        if context.incremental && !is_changed {
             continue;
         }
-        reply.current_leader = leader(broker, frame.version, &target, reply.error_code);
+        reply.current_leader = leader(broker, context.version, &target, reply.error_code);
         if let Some((id, _)) = reply.current_leader
             && node_endpoints.iter().all(|(known, ..)| *known != id)
-            && let Some((host, port)) = broker.routing().address(id.into(), frame.listener)
+            && let Some((host, port)) = broker.routing().address(id.into(), context.listener)
         {
             node_endpoints.push((id, host, port));
         }
         let name = target
             .topic
             .map_or(target.key.name, |topic| topic.name.clone());
-        let at = *place
+        let at = *topic_indexes
             .entry((target.key.topic_id, name.clone()))
             .or_insert_with(|| {
                 topics.push(FetchTopicReply {
@@ -367,7 +373,7 @@ fn assemble(
 }
 
 /// Records the results in the session, and returns for each partition whether it must be sent.
-fn news(
+fn update_session(
     broker: &Broker,
     session_id: i32,
     targets: &[Target],
@@ -376,27 +382,27 @@ fn news(
     if session_id == 0 {
         return vec![true; targets.len()];
     }
-    let mut news = Vec::with_capacity(targets.len());
-    let some = targets.chunks(NEWS_AT_ONCE);
-    for (targets, replies) in some.zip(replies.chunks(NEWS_AT_ONCE)) {
+    let mut changed = Vec::with_capacity(targets.len());
+    let chunks = targets.chunks(PARTITIONS_PER_LOCK);
+    for (targets, replies) in chunks.zip(replies.chunks(PARTITIONS_PER_LOCK)) {
         // Locked per chunk, so that a large request does not stall other fetches.
         let mut sessions = broker.sessions().lock();
-        news.extend(targets.iter().zip(replies).map(|(target, reply)| {
-            let answered = Answered {
+        changed.extend(targets.iter().zip(replies).map(|(target, reply)| {
+            let sent = ResponseSummary {
                 high_watermark: reply.high_watermark,
                 log_start: reply.log_start_offset,
                 has_records: !reply.records.is_empty(),
                 has_error: reply.error_code != 0 || reply.diverging_epoch.is_some(),
             };
-            sessions.answer(session_id, &target.key, answered)
+            sessions.answer(session_id, &target.key, sent)
         }));
     }
-    news
+    changed
 }
 
 /// The current leader's ID and epoch, if the error means the client's metadata is stale (KIP-951).
 fn leader(broker: &Broker, version: i16, target: &Target, code: i16) -> Option<(i32, i32)> {
-    if !names_leader(version, code) {
+    if !needs_leader_hint(version, code) {
         return None;
     }
     let topic = target.topic.as_ref()?;
@@ -405,12 +411,12 @@ fn leader(broker: &Broker, version: i16, target: &Target, code: i16) -> Option<(
     Some((id.0, epoch))
 }
 
-fn names_leader(version: i16, code: i16) -> bool {
-    let behind = [
+fn needs_leader_hint(version: i16, code: i16) -> bool {
+    let stale_metadata = [
         ResponseError::NotLeaderOrFollower,
         ResponseError::FencedLeaderEpoch,
     ];
-    version >= LEADERS_FROM && behind.iter().any(|error| error.code() == code)
+    version >= LEADERS_FROM && stale_metadata.iter().any(|error| error.code() == code)
 }
 
 #[cfg(test)]
@@ -418,8 +424,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leaders_are_named_to_who_is_behind_and_can_read_it() {
-        for (version, code, named) in [
+    fn leader_hint_is_sent_for_stale_metadata_from_v16() {
+        for (version, code, expected) in [
             (15, 74, false),
             (16, 74, true),
             (18, 6, true),
@@ -427,7 +433,11 @@ mod tests {
             (18, 3, false),
             (18, 75, false),
         ] {
-            assert_eq!(names_leader(version, code), named, "v{version}: {code}");
+            assert_eq!(
+                needs_leader_hint(version, code),
+                expected,
+                "v{version}: {code}"
+            );
         }
     }
 }

@@ -14,16 +14,16 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use super::shared::failed::failed;
 use super::text;
 use crate::broker::link::message::{Forwarded, Request, Response};
-use crate::broker::link::{Link, PEER_WAIT};
+use crate::broker::link::{Link, PEER_TIMEOUT};
 use crate::broker::{Broker, PeerError};
 use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
 use crate::protocol::wire::codec;
 
 /// How long a request waits for a controller, which is longer than an election takes, and then for
 /// its response.
-const PATIENCE: Duration = Duration::from_secs(15);
-const UNKNOWN: &str = "The controller did not respond; the change may have been applied.";
-const RETRY: Duration = Duration::from_millis(100);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(15);
+const OUTCOME_UNKNOWN: &str = "The controller did not respond; the change may have been applied.";
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Defines the conversions for the APIs that only the controller serves.
 macro_rules! forwarded {
@@ -89,10 +89,11 @@ pub(super) fn handle(
     let (broker, context) = (broker.clone(), context.clone());
     Staged::Later(Box::pin(async move {
         let response = match broker.cluster_link() {
-            Some(link) => ask_controller(&broker, link, &context, &request).await,
+            Some(link) => call_controller(&broker, link, &context, &request).await,
             None => None,
         };
-        response.unwrap_or_else(|| failed(&request, ResponseError::RequestTimedOut, UNKNOWN))
+        response
+            .unwrap_or_else(|| failed(&request, ResponseError::RequestTimedOut, OUTCOME_UNKNOWN))
     }))
 }
 
@@ -122,14 +123,14 @@ pub(super) async fn auto_create(
 }
 
 /// `None` if the outcome is unknown, or no controller was found in time.
-async fn ask_controller(
+async fn call_controller(
     broker: &Arc<Broker>,
     link: &Link,
     context: &RequestContext,
     request: &ApiRequest,
 ) -> Option<ApiResponse> {
     let (clock, version) = (&broker.env().clock, context.version);
-    let end = clock.monotonic() + PATIENCE;
+    let end = clock.monotonic() + CONTROLLER_TIMEOUT;
     while clock.monotonic() < end {
         if link.node().is_controller() {
             return as_controller(broker, link, context, request.clone()).await;
@@ -142,7 +143,7 @@ async fn ask_controller(
             body: encode_request(request, version)?,
         });
         let controller = link.node().view().assignment.controller;
-        match link.call(controller, &forwarded, PATIENCE).await {
+        match link.call(controller, &forwarded, CONTROLLER_TIMEOUT).await {
             Ok(Response::Forwarded(body)) => {
                 catch_up(broker).await;
                 return decode_response(request, version, &body);
@@ -153,7 +154,7 @@ async fn ask_controller(
         tokio::select! {
             biased;
             () = broker.stopping() => return None,
-            () = clock.sleep(RETRY) => {}
+            () = clock.sleep(RETRY_BACKOFF) => {}
         }
     }
     None
@@ -169,7 +170,7 @@ pub(super) async fn catch_up(broker: &Arc<Broker>) {
     tokio::select! {
         biased;
         () = env.runtime.spawn("catch-up", Box::pin(task)) => {}
-        () = env.clock.sleep(PEER_WAIT) => {}
+        () = env.clock.sleep(PEER_TIMEOUT) => {}
     }
 }
 

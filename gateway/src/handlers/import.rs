@@ -11,7 +11,7 @@ use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use store_adapter::batch::{Batch, BatchError, BatchHeader};
 use tokio::sync::oneshot;
 
-use super::shared::config_resource::Refusal;
+use super::shared::config_resource::Rejection;
 use super::shared::mirror;
 use super::{error_code, text};
 use crate::broker::{Broker, HostedTopic};
@@ -51,7 +51,7 @@ pub(super) async fn handle(
 
 struct Import {
     broker: Arc<Broker>,
-    allowed: Result<(), Refusal>,
+    allowed: Result<(), Rejection>,
     admitted: Admitted,
 }
 
@@ -60,10 +60,10 @@ impl Import {
         let hosted = self.broker.topic_by_id(topic.topic_id);
         let one = async |data: &PartitionProduceData| {
             let response = self.partition(hosted.as_deref(), data).await;
-            let response = response.unwrap_or_else(|refusal| {
+            let response = response.unwrap_or_else(|rejection| {
                 PartitionProduceResponse::default()
-                    .with_error_code(refusal.code.code())
-                    .with_error_message(Some(text(&refusal.message)))
+                    .with_error_code(rejection.code.code())
+                    .with_error_message(Some(text(&rejection.message)))
                     .with_base_offset(-1)
             });
             response.with_index(data.index)
@@ -77,9 +77,9 @@ impl Import {
         &self,
         topic: Option<&HostedTopic>,
         data: &PartitionProduceData,
-    ) -> Result<PartitionProduceResponse, Refusal> {
+    ) -> Result<PartitionProduceResponse, Rejection> {
         self.allowed.clone()?;
-        let unknown = |code| Refusal::new(code, "no such topic or partition");
+        let unknown = |code| Rejection::new(code, "no such topic or partition");
         let topic = topic.ok_or_else(|| unknown(ResponseError::UnknownTopicId))?;
         let partition = topic.partition(data.index);
         let partition = partition.ok_or_else(|| unknown(ResponseError::UnknownTopicOrPartition))?;
@@ -93,19 +93,19 @@ impl Import {
             partition.abort_imported().await.map_err(failed)?;
         } else if topic.is_mirror {
             let batches = batches(data.records.clone().unwrap_or_default())
-                .map_err(|error| Refusal::new(ResponseError::InvalidRecord, error.to_string()))?;
+                .map_err(|error| Rejection::new(ResponseError::InvalidRecord, error.to_string()))?;
             let imported = partition.import(&batches, &self.admitted).await;
             imported.map_err(|error| match error {
                 ImportError::Append(error) => failed(error),
                 ImportError::NotAtEnd(_) => {
-                    Refusal::new(ResponseError::OffsetOutOfRange, error.to_string())
+                    Rejection::new(ResponseError::OffsetOutOfRange, error.to_string())
                 }
             })?;
             if let Some(start) = tags.get(&LOG_START_TAG).and_then(|tag| tag.first_chunk()) {
                 let end = partition.visible().high_watermark;
                 let trimmed = partition.delete_records(i64::from_be_bytes(*start).clamp(0, end));
                 trimmed.await.map_err(|error| {
-                    Refusal::new(error_code::delete_records(&error), error.to_string())
+                    Rejection::new(error_code::delete_records(&error), error.to_string())
                 })?;
             }
             if batches.is_empty() {
@@ -113,7 +113,7 @@ impl Import {
             }
         } else {
             let why = "the topic is not a mirror, or has been promoted";
-            return Err(Refusal::new(ResponseError::PolicyViolation, why));
+            return Err(Rejection::new(ResponseError::PolicyViolation, why));
         }
         let visible = partition.visible();
         Ok(response
@@ -123,8 +123,8 @@ impl Import {
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "maps errors")]
-fn failed(error: AppendError) -> Refusal {
-    Refusal::new(error_code::append(&error, VERSION), error.to_string())
+fn failed(error: AppendError) -> Rejection {
+    Rejection::new(error_code::append(&error, VERSION), error.to_string())
 }
 
 fn batches(mut records: Bytes) -> Result<Vec<Batch>, BatchError> {

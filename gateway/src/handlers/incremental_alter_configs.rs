@@ -14,7 +14,7 @@ use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsRe
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::shared::config_resource::{self, Change, Refusal};
+use super::shared::config_resource::{self, Change, Rejection};
 use super::shared::mirror;
 use crate::broker::Broker;
 use crate::config::topic_config::ConfigOp;
@@ -34,22 +34,22 @@ pub(crate) fn handle(
     Staged::Later(Box::pin(async move {
         let named = request.resources.iter();
         let named = named.map(|one| (one.resource_type, &one.resource_name));
-        let repeated = config_resource::repeated(named);
+        let duplicates = config_resource::duplicates(named);
         let mut response = IncrementalAlterConfigsResponse::default();
-        for asked in request.resources {
+        for resource in request.resources {
             let mut result = AlterConfigsResourceResponse::default();
-            result.resource_type = asked.resource_type;
-            result.resource_name = asked.resource_name.clone();
+            result.resource_type = resource.resource_type;
+            result.resource_name = resource.resource_name.clone();
             result.error_message = None;
-            let outcome = if repeated.contains(&(asked.resource_type, asked.resource_name.clone()))
-            {
-                Err(config_resource::once_only())
-            } else {
-                one(&broker, &context, &asked, request.validate_only).await
-            };
-            if let Err(refusal) = outcome {
-                result.error_code = refusal.code.code();
-                result.error_message = Some(StrBytes::from_string(refusal.message));
+            let outcome =
+                if duplicates.contains(&(resource.resource_type, resource.resource_name.clone())) {
+                    Err(config_resource::duplicate_error())
+                } else {
+                    alter_resource(&broker, &context, &resource, request.validate_only).await
+                };
+            if let Err(rejection) = outcome {
+                result.error_code = rejection.code.code();
+                result.error_message = Some(StrBytes::from_string(rejection.message));
             }
             response.responses.push(result);
         }
@@ -57,25 +57,25 @@ pub(crate) fn handle(
     }))
 }
 
-async fn one(
+async fn alter_resource(
     broker: &Broker,
     context: &RequestContext,
-    asked: &AlterConfigsResource,
+    resource: &AlterConfigsResource,
     validate_only: bool,
-) -> Result<(), Refusal> {
-    let entries = asked.configs.iter();
+) -> Result<(), Rejection> {
+    let entries = resource.configs.iter();
     mirror::authorize_configs(broker, context, entries.clone().map(|entry| &entry.name))?;
     config_resource::check_entries(entries.map(|entry| {
         let has_value = entry.config_operation == DELETE || entry.value.is_some();
         (&entry.name, has_value)
     }))?;
-    let operations = asked.configs.iter().map(operation);
+    let operations = resource.configs.iter().map(operation);
     let change = Change::Operations(operations.collect::<Result<_, _>>()?);
-    let (kind, name) = (asked.resource_type, &asked.resource_name);
+    let (kind, name) = (resource.resource_type, &resource.resource_name);
     config_resource::alter(broker, kind, name, change, validate_only).await
 }
 
-fn operation(entry: &AlterableConfig) -> Result<(String, ConfigOp), Refusal> {
+fn operation(entry: &AlterableConfig) -> Result<(String, ConfigOp), Rejection> {
     let value = entry.value.as_ref().map(ToString::to_string);
     let value = value.unwrap_or_default();
     let op = match entry.config_operation {
@@ -85,7 +85,7 @@ fn operation(entry: &AlterableConfig) -> Result<(String, ConfigOp), Refusal> {
         SUBTRACT => ConfigOp::Subtract(value),
         other => {
             let message = format!("Unknown config operation {other}.");
-            return Err(Refusal::new(ResponseError::InvalidRequest, message));
+            return Err(Rejection::new(ResponseError::InvalidRequest, message));
         }
     };
     Ok((entry.name.to_string(), op))

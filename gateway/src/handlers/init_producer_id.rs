@@ -24,8 +24,8 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: &InitProducerIdRequest,
 ) -> Staged<ApiResponse> {
-    if is_half_a_claim(request) {
-        return Staged::Now(answer(Err(ResponseError::InvalidRequest)));
+    if has_only_id_or_epoch(request) {
+        return Staged::Now(build_response(Err(ResponseError::InvalidRequest)));
     }
     let broker = broker.clone();
     let Some(id) = &request.transactional_id else {
@@ -34,7 +34,7 @@ pub(crate) fn handle(
                 pid,
                 epoch: ProducerEpoch(0),
             });
-            answer(fresh.map_err(|_| ResponseError::CoordinatorLoadInProgress))
+            build_response(fresh.map_err(|_| ResponseError::CoordinatorLoadInProgress))
         }));
     };
     let id = txn_request::shared_id(id);
@@ -45,18 +45,18 @@ pub(crate) fn handle(
         claimed: txn_request::session(request.producer_id, request.producer_epoch),
         client: Some(txn_request::client(context)),
     };
-    txn_request::begun(async move {
-        let begun = broker.txns().init_producer_id(&id, &request).await;
-        answer(begun.map_err(error_code::txn))
+    txn_request::start(async move {
+        let session = broker.txns().init_producer_id(&id, &request).await;
+        build_response(session.map_err(error_code::txn))
     })
 }
 
 /// Whether exactly one of producer ID and epoch is set. Before v3 both are always -1.
-fn is_half_a_claim(request: &InitProducerIdRequest) -> bool {
+fn has_only_id_or_epoch(request: &InitProducerIdRequest) -> bool {
     (request.producer_id.0 == -1) != (request.producer_epoch == -1)
 }
 
-fn answer(outcome: Result<Session, ResponseError>) -> ApiResponse {
+fn build_response(outcome: Result<Session, ResponseError>) -> ApiResponse {
     let mut response = InitProducerIdResponse::default();
     match outcome {
         Ok(session) => {

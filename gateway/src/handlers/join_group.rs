@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coordinator::machine::group::GroupError;
-use coordinator::machine::group::classic::{Join, JoinRefused, JoinReply, JoinedMember, Protocol};
+use coordinator::machine::group::classic::{Join, JoinRejected, JoinReply, JoinedMember, Protocol};
 use coordinator::service::groups::Reply;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -30,15 +30,15 @@ pub(crate) fn handle(
         .groups()
         .join(&request.group_id, join(context, request))
     {
-        Reply::Now(reply) => Staged::Now(answer(version, reply)),
+        Reply::Now(reply) => Staged::Now(build_response(version, reply)),
         Reply::Later(reply) => {
             let member_id = shared_text(&request.member_id);
             Staged::Parked(Box::pin(async move {
                 let reply = reply.await.unwrap_or_else(|_| {
                     let error = GroupError::NotCoordinator;
-                    Err(JoinRefused { error, member_id })
+                    Err(JoinRejected { error, member_id })
                 });
-                answer(version, reply)
+                build_response(version, reply)
             }))
         }
     }
@@ -80,7 +80,7 @@ fn protocol(protocol: &JoinGroupRequestProtocol) -> Protocol {
     }
 }
 
-fn answer(version: i16, reply: JoinReply) -> ApiResponse {
+fn build_response(version: i16, reply: JoinReply) -> ApiResponse {
     let mut response = JoinGroupResponse::default();
     match reply {
         Ok(joined) => {
@@ -92,10 +92,10 @@ fn answer(version: i16, reply: JoinReply) -> ApiResponse {
             response.skip_assignment = joined.skip_assignment;
             response.members = joined.members.into_iter().map(member).collect();
         }
-        Err(refused) => {
-            response.error_code = error_code::group(refused.error).code();
+        Err(rejected) => {
+            response.error_code = error_code::group(rejected.error).code();
             response.generation_id = -1;
-            response.member_id = text(&refused.member_id);
+            response.member_id = text(&rejected.member_id);
             response.protocol_name = None;
         }
     }

@@ -17,8 +17,8 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: &LeaveGroupRequest,
 ) -> Staged<ApiResponse> {
-    let one = context.version < 3;
-    let leaving: Vec<Leaving> = if one {
+    let is_single_member = context.version < 3;
+    let leaving: Vec<Leaving> = if is_single_member {
         vec![Leaving {
             member_id: shared_text(&request.member_id),
             instance_id: None,
@@ -40,7 +40,7 @@ pub(crate) fn handle(
                 Ok(()) => 0,
                 Err(error) => error_code::group(error).code(),
             });
-            if one {
+            if is_single_member {
                 response.error_code = codes.max().unwrap_or(0);
             } else {
                 let members = leaving.iter().zip(codes);

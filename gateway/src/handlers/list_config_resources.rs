@@ -8,7 +8,7 @@ use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesRe
 use kafka_protocol::protocol::StrBytes;
 
 use super::shared::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
-use super::{bounded, text};
+use super::{stage_within_budget, text};
 use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
@@ -25,9 +25,9 @@ pub(crate) fn handle(
         _ if request.resource_types.is_empty() => TYPES.to_vec(),
         _ => request.resource_types,
     };
-    bounded(broker, context, move |broker| {
+    stage_within_budget(broker, context, move |broker| {
         let mut response = ListConfigResourcesResponse::default();
-        if types.iter().all(|asked| TYPES.contains(asked)) {
+        if types.iter().all(|kind| TYPES.contains(kind)) {
             response.config_resources = resources(broker, &types);
         } else {
             response.error_code = ResponseError::UnsupportedVersion.code();

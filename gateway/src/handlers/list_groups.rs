@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::{bounded, text};
+use super::{stage_within_budget, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -20,7 +20,7 @@ pub(crate) fn handle(
     request: ListGroupsRequest,
 ) -> Staged<ApiResponse> {
     let version = context.version;
-    bounded(broker, context, move |broker| {
+    stage_within_budget(broker, context, move |broker| {
         let response = list(broker, &request, version);
         ApiResponse::ListGroups(Box::new(response.into()))
     })
@@ -34,7 +34,7 @@ fn list(broker: &Broker, request: &ListGroupsRequest, version: i16) -> ListGroup
                 accepts(&request.states_filter, group.state)
                     && accepts(&request.types_filter, group.group_type.name())
             });
-            response.groups = wanted.map(|group| shown(group, version)).collect();
+            response.groups = wanted.map(|group| listed_group(group, version)).collect();
         }
         Err(error) => response.error_code = error_code::group(error).code(),
     }
@@ -46,15 +46,15 @@ fn accepts(filter: &[StrBytes], value: &str) -> bool {
     filter.is_empty() || names.any(|name| name.eq_ignore_ascii_case(value))
 }
 
-fn shown(group: &ListedGroup, version: i16) -> list_groups_response::ListedGroup {
-    let mut shown = list_groups_response::ListedGroup::default()
+fn listed_group(group: &ListedGroup, version: i16) -> list_groups_response::ListedGroup {
+    let mut listed = list_groups_response::ListedGroup::default()
         .with_group_id(GroupId(text(&group.group)))
         .with_protocol_type(text(&group.protocol_type));
     if version >= 4 {
-        shown.group_state = text(group.state);
+        listed.group_state = text(group.state);
     }
     if version >= 5 {
-        shown.group_type = text(group.group_type.name());
+        listed.group_type = text(group.group_type.name());
     }
-    shown
+    listed
 }

@@ -14,8 +14,8 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
 
-use super::shared::led;
-use crate::broker::{Broker, Confirmed};
+use super::shared::leadership;
+use crate::broker::{Broker, OwnershipChecks};
 use crate::handlers::error_code;
 use crate::partition::{Isolation, ListedOffset, Partition};
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -36,65 +36,68 @@ pub(crate) fn handle(
     Staged::Later(Box::pin(async move {
         let isolation = Isolation::from_wire(request.isolation_level);
         let mut seen = BTreeSet::new();
-        let mut repeated = BTreeSet::new();
+        let mut duplicates = BTreeSet::new();
         for topic in &request.topics {
             for partition in &topic.partitions {
                 if !seen.insert((topic.name.clone(), partition.partition_index)) {
-                    repeated.insert((topic.name.clone(), partition.partition_index));
+                    duplicates.insert((topic.name.clone(), partition.partition_index));
                 }
             }
         }
         let mut response = ListOffsetsResponse::default();
-        let mut confirmed = Confirmed::new();
+        let mut confirmed = OwnershipChecks::new();
         for topic in request.topics {
-            let mut answered = ListOffsetsTopicResponse::default();
-            for asked in &topic.partitions {
-                let repeats = repeated.contains(&(topic.name.clone(), asked.partition_index));
-                let outcome = if repeats {
+            let mut topic_response = ListOffsetsTopicResponse::default();
+            for requested in &topic.partitions {
+                let is_duplicate =
+                    duplicates.contains(&(topic.name.clone(), requested.partition_index));
+                let outcome = if is_duplicate {
                     Err(ResponseError::InvalidRequest)
                 } else {
-                    one(
+                    list_offset(
                         &broker,
                         &mut confirmed,
                         &topic.name,
-                        asked,
+                        requested,
                         isolation,
                         version,
                     )
                     .await
                 };
-                answered
+                topic_response
                     .partitions
-                    .push(entry(asked.partition_index, outcome, version));
+                    .push(entry(requested.partition_index, outcome, version));
             }
-            answered.name = topic.name;
-            response.topics.push(answered);
+            topic_response.name = topic.name;
+            response.topics.push(topic_response);
         }
         ApiResponse::ListOffsets(Box::new(response))
     }))
 }
 
-async fn one(
+async fn list_offset(
     broker: &Broker,
-    confirmed: &mut Confirmed,
+    confirmed: &mut OwnershipChecks,
     topic: &TopicName,
-    asked: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
     isolation: Isolation,
     version: i16,
 ) -> Result<ListedOffset, ResponseError> {
-    let partition = led::partition(broker, topic, asked.partition_index, confirmed).await?;
+    let partition =
+        leadership::confirmed_partition(broker, topic, requested.partition_index, confirmed)
+            .await?;
     let epoch = if version >= 4 {
-        asked.current_leader_epoch
+        requested.current_leader_epoch
     } else {
         -1
     };
     partition
         .check_leader_epoch(epoch)
         .map_err(|error| error_code::read(&error))?;
-    at(&partition, asked.timestamp, isolation, version).await
+    offset_for_timestamp(&partition, requested.timestamp, isolation, version).await
 }
 
-async fn at(
+async fn offset_for_timestamp(
     partition: &Partition,
     timestamp: i64,
     isolation: Isolation,

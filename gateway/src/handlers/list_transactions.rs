@@ -19,7 +19,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use regex_automata::meta::Regex;
 
-use super::{ROOM_FROM, text};
+use super::{BUDGETED_RESPONSE_MIN, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -30,7 +30,7 @@ use crate::protocol::wire::codec;
 const OTHER_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// The request's filters.
-struct Wanted {
+struct Filters {
     states: Option<BTreeSet<TxnState>>,
     producers: BTreeSet<i64>,
     /// Matches transactions that began more than this many ms ago; negative matches all.
@@ -46,21 +46,21 @@ pub(crate) fn handle(
 ) -> Staged<ApiResponse> {
     let (broker, version) = (Arc::clone(broker), context.version);
     Staged::Later(Box::pin(async move {
-        let answer = answer(&broker, &request).await;
-        let bytes = codec::body_len(&answer, version);
-        if bytes < ROOM_FROM {
-            return answer;
+        let response = build_response(&broker, &request).await;
+        let bytes = codec::body_len(&response, version);
+        if bytes < BUDGETED_RESPONSE_MIN {
+            return response;
         }
         // Free the response while waiting for the response budget, then rebuild it.
-        drop(answer);
-        let room = broker.answers().room(bytes).await;
-        let mut again = self::answer(&broker, &request).await;
-        again.put_room(room.into());
-        again
+        drop(response);
+        let reservation = broker.response_budget().reserve(bytes).await;
+        let mut rebuilt = build_response(&broker, &request).await;
+        rebuilt.set_reservation(reservation.into());
+        rebuilt
     }))
 }
 
-async fn answer(broker: &Broker, request: &ListTransactionsRequest) -> ApiResponse {
+async fn build_response(broker: &Broker, request: &ListTransactionsRequest) -> ApiResponse {
     let mut response = ListTransactionsResponse::default();
     match list(broker, request).await {
         Ok((unknown, listed)) => {
@@ -78,24 +78,24 @@ async fn list(
     request: &ListTransactionsRequest,
 ) -> Result<(Vec<StrBytes>, Vec<TransactionState>), ResponseError> {
     let (states, unknown) = states(&request.state_filters);
-    let wanted = Wanted {
+    let filters = Filters {
         states,
         producers: request.producer_id_filters.iter().map(|id| id.0).collect(),
         longer_than_ms: request.duration_filter,
         pattern: pattern(request.transactional_id_pattern.as_deref().unwrap_or(""))?,
         now_ms: broker.env().clock.wall_ms(),
     };
-    let take = |id: &Arc<str>, entry: &TxnEntry| {
+    let select = |id: &Arc<str>, entry: &TxnEntry| {
         let outline = txn::outline(entry);
-        wanted.takes(id, &outline).then(|| {
+        filters.accepts(id, &outline).then(|| {
             TransactionState::default()
                 .with_transactional_id(TransactionalId(text(id)))
                 .with_producer_id(ProducerId(outline.pid.0))
                 .with_transaction_state(text(outline.state.name()))
         })
     };
-    let whole = !wanted.producers.is_empty();
-    let listed = broker.txns().list(whole, take).await;
+    let needs_all_slots = !filters.producers.is_empty();
+    let listed = broker.txns().list(needs_all_slots, select).await;
     let mut listed = listed.map_err(error_code::txn)?;
     listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
     Ok((unknown, listed))
@@ -122,8 +122,8 @@ pub(crate) fn pattern(pattern: &str) -> Result<Option<Regex>, ResponseError> {
     compiled.ok_or(ResponseError::InvalidRegularExpression)
 }
 
-impl Wanted {
-    fn takes(&self, id: &str, outline: &Outline) -> bool {
+impl Filters {
+    fn accepts(&self, id: &str, outline: &Outline) -> bool {
         let of_state = |states: &BTreeSet<_>| states.contains(&outline.state);
         let age_ms = self.now_ms.saturating_sub(outline.start_ms.unwrap_or(-1));
         self.states.as_ref().is_none_or(of_state)
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_matches_whole_ids() {
+    fn pattern_must_match_the_whole_id() {
         for (of, id, expected) in [
             ("", "anything", Some(true)),
             ("app", "app", Some(true)),
@@ -183,43 +183,43 @@ mod tests {
     }
 
     #[test]
-    fn filters_are_joined_by_and() {
+    fn transaction_must_pass_every_filter() {
         let entry = TxnEntry {
             state: TxnState::Ongoing,
             start_ms: Some(1_000),
             ..TxnEntry::new(Pid(7), 60_000, 0)
         };
         let outline = txn::outline(&entry);
-        let all = || Wanted {
+        let all = || Filters {
             states: None,
             producers: BTreeSet::new(),
             longer_than_ms: -1,
             pattern: None,
             now_ms: 1_500,
         };
-        let takes = |wanted: Wanted| wanted.takes("app", &outline);
-        assert!(takes(all()));
+        let accepts = |filters: Filters| filters.accepts("app", &outline);
+        assert!(accepts(all()));
         for (longer_than_ms, expected) in [(0, true), (499, true), (500, false)] {
-            let wanted = Wanted {
+            let filters = Filters {
                 longer_than_ms,
                 ..all()
             };
-            assert_eq!(takes(wanted), expected, "{longer_than_ms}");
+            assert_eq!(accepts(filters), expected, "{longer_than_ms}");
         }
         for (state, expected) in [(TxnState::Ongoing, true), (TxnState::Empty, false)] {
             let states = Some(BTreeSet::from([state]));
-            assert_eq!(takes(Wanted { states, ..all() }), expected);
+            assert_eq!(accepts(Filters { states, ..all() }), expected);
         }
         for (pid, expected) in [(7, true), (8, false)] {
             let producers = BTreeSet::from([pid]);
-            assert_eq!(takes(Wanted { producers, ..all() }), expected);
+            assert_eq!(accepts(Filters { producers, ..all() }), expected);
         }
         let states = Some(BTreeSet::new());
-        assert!(!takes(Wanted { states, ..all() }), "only unknown names");
+        assert!(!accepts(Filters { states, ..all() }), "only unknown names");
     }
 
     #[test]
-    fn names_of_states_are_told_back_if_nobody_knows_them() {
+    fn unknown_state_filters_are_echoed_back() {
         let names = ["Ongoing", "ongoing", "Dead", "Gone"].map(text);
         let (known, unknown) = states(&names);
         assert_eq!(known, Some(BTreeSet::from([TxnState::Ongoing])));

@@ -22,7 +22,7 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::shared::operations;
-use super::{bounded, forward, in_turn};
+use super::{build_within_budget, forward, stage_within_budget};
 use crate::broker::{Broker, HostedTopic, NoTopic, Routing};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -34,18 +34,18 @@ const DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
 
 /// The parsed request.
 #[derive(Debug, Clone)]
-struct Asked {
+struct Query {
     version: i16,
     /// Without duplicates; `None` for all topics.
     topics: Option<Vec<MetadataRequestTopic>>,
     /// Index of the listener whose addresses are returned.
     listener: usize,
     /// Whether to return the client's authorized operations on the cluster.
-    of_cluster: bool,
+    include_cluster_operations: bool,
     /// Whether to return the client's authorized operations on each topic.
-    of_topics: bool,
+    include_topic_operations: bool,
     /// Whether a missing topic is created.
-    creates: bool,
+    auto_create: bool,
     access: Access,
 }
 
@@ -59,31 +59,33 @@ pub(crate) fn handle(
     // v0 has no null list: an empty one means all.
     let topics = request.topics;
     let topics = topics.filter(|topics| version > 0 || !topics.is_empty());
-    let asked = Asked {
+    let query = Query {
         version,
-        topics: topics.map(each_once),
+        topics: topics.map(deduplicate),
         listener: context.connection.listener,
-        of_cluster: request.include_cluster_authorized_operations,
-        of_topics: request.include_topic_authorized_operations,
-        creates: may_create && broker.config().auto_create_topics,
+        include_cluster_operations: request.include_cluster_authorized_operations,
+        include_topic_operations: request.include_topic_authorized_operations,
+        auto_create: may_create && broker.config().auto_create_topics,
         access: broker.access(context),
     };
-    if version < BY_ID && asked.topics.iter().flatten().any(is_by_id) {
-        return Staged::Now(refused(&asked));
+    if version < BY_ID && query.topics.iter().flatten().any(is_by_id) {
+        return Staged::Now(error_response(&query));
     }
     // Another broker may have just created a topic that this one has not seen yet.
-    let is_behind = broker.cluster_link().is_some() && lacks_any(broker, &asked);
-    if !is_behind && missing_names(broker, &asked).is_empty() {
-        return bounded(broker, context, move |broker| answer(broker, &asked));
+    let may_be_stale = broker.cluster_link().is_some() && has_unknown_topic(broker, &query);
+    if !may_be_stale && missing_names(broker, &query).is_empty() {
+        return stage_within_budget(broker, context, move |broker| {
+            build_response(broker, &query)
+        });
     }
     let (broker, context) = (broker.clone(), context.clone());
     Staged::Later(Box::pin(async move {
-        if is_behind {
+        if may_be_stale {
             forward::catch_up(&broker).await;
         }
-        let missing = missing_names(&broker, &asked);
+        let missing = missing_names(&broker, &query);
         auto_create(&broker, &context, missing).await;
-        in_turn(&broker, version, |broker| answer(broker, &asked)).await
+        build_within_budget(&broker, version, |broker| build_response(broker, &query)).await
     }))
 }
 
@@ -99,8 +101,8 @@ async fn auto_create(broker: &Arc<Broker>, context: &RequestContext, names: Vec<
     }
 }
 
-fn lacks_any(broker: &Broker, asked: &Asked) -> bool {
-    asked
+fn has_unknown_topic(broker: &Broker, query: &Query) -> bool {
+    query
         .topics
         .iter()
         .flatten()
@@ -111,7 +113,7 @@ fn lacks_any(broker: &Broker, asked: &Asked) -> bool {
 }
 
 /// Removes duplicate topics.
-fn each_once(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
+fn deduplicate(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
     let mut seen = BTreeSet::new();
     topics.retain(|topic| {
         let by_name = topic.topic_id.is_nil();
@@ -122,55 +124,59 @@ fn each_once(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic>
 }
 
 /// The missing topics that this request may auto-create.
-fn missing_names(broker: &Broker, asked: &Asked) -> Vec<StrBytes> {
-    if !asked.creates {
+fn missing_names(broker: &Broker, query: &Query) -> Vec<StrBytes> {
+    if !query.auto_create {
         return Vec::new();
     }
-    let (access, topics) = (&asked.access, asked.topics.iter().flatten());
+    let (access, topics) = (&query.access, query.topics.iter().flatten());
     topics
         .filter(|topic| topic.topic_id.is_nil())
         .filter_map(|topic| topic.name.as_ref())
         .filter(|name| broker.find_topic(name).err() == Some(NoTopic::Unknown))
         .filter(|name| broker.valid_topic_name(name))
-        .filter(|name| access.has(Describe, Resource::Topic, name) && access.can_create(name))
+        .filter(|name| access.allows(Describe, Resource::Topic, name) && access.can_create(name))
         .map(|name| name.0.clone())
         .collect()
 }
 
-fn answer(broker: &Broker, asked: &Asked) -> ApiResponse {
+fn build_response(broker: &Broker, query: &Query) -> ApiResponse {
     let mut response = MetadataResponse::default();
     let routing = broker.routing();
-    let brokers = routing.brokers(asked.listener).into_iter();
+    let brokers = routing.brokers(query.listener).into_iter();
     response.brokers.extend(brokers.map(|(id, host, port)| {
         let listed = MetadataResponseBroker::default().with_node_id(id);
         listed.with_host(host).with_port(port)
     }));
     response.cluster_id = Some(broker.cluster_id());
     response.controller_id = routing.admin_target();
-    response.cluster_authorized_operations = operations::NOT_GIVEN;
-    if asked.of_cluster {
+    response.cluster_authorized_operations = operations::OMITTED;
+    if query.include_cluster_operations {
         response.cluster_authorized_operations =
-            (asked.access).operations(operations::CLUSTER, Resource::Cluster, CLUSTER);
+            (query.access).operations(operations::CLUSTER, Resource::Cluster, CLUSTER);
     }
-    response.topics = match &asked.topics {
+    response.topics = match &query.topics {
         None => {
             let mut topics = broker.topics();
-            topics.retain(|topic| asked.access.has(Describe, Resource::Topic, &topic.name));
+            topics.retain(|topic| query.access.allows(Describe, Resource::Topic, &topic.name));
             let topics = topics.iter().map(|topic| describe(&routing, topic));
             topics.collect()
         }
         Some(topics) => {
             let topics = topics
                 .iter()
-                .map(|topic| one(broker, &routing, topic, asked));
+                .map(|topic| topic_metadata(broker, &routing, topic, query));
             topics.collect()
         }
     };
     // Authorized operations are also returned for an unknown name, but not for an unknown ID.
-    for topic in response.topics.iter_mut().filter(|_| asked.of_topics) {
+    for topic in response
+        .topics
+        .iter_mut()
+        .filter(|_| query.include_topic_operations)
+    {
         let name = topic.name.as_ref().filter(|name| !name.is_empty());
         if let Some(name) = name.filter(|_| topic.error_code != DENIED.code()) {
-            let allowed = (asked.access).operations(operations::TOPIC, Resource::Topic, name);
+            let allowed = (query.access).operations(operations::TOPIC, Resource::Topic, name);
             topic.topic_authorized_operations = allowed;
         }
     }
@@ -183,53 +189,58 @@ fn is_by_id(topic: &MetadataRequestTopic) -> bool {
 }
 
 /// Fails every topic. As in Kafka, the response does not even list the brokers.
-fn refused(asked: &Asked) -> ApiResponse {
-    let topics = asked.topics.iter().flatten().map(|topic| {
+fn error_response(query: &Query) -> ApiResponse {
+    let topics = query.topics.iter().flatten().map(|topic| {
         let name = topic.name.clone();
-        unknown(
+        topic_error(
             name,
             topic.topic_id,
             ResponseError::InvalidRequest,
-            asked.version,
+            query.version,
         )
     });
     let mut response = MetadataResponse::default();
     response.topics = topics.collect();
     response.cluster_id = None;
     response.controller_id = BrokerId(-1);
-    response.cluster_authorized_operations = operations::NOT_GIVEN;
+    response.cluster_authorized_operations = operations::OMITTED;
     ApiResponse::Metadata(Box::new(response.into()))
 }
 
-fn one(
+fn topic_metadata(
     broker: &Broker,
     routing: &Routing<'_>,
-    asked: &MetadataRequestTopic,
-    all: &Asked,
+    requested: &MetadataRequestTopic,
+    query: &Query,
 ) -> MetadataResponseTopic {
-    let (access, version) = (&all.access, all.version);
-    let is_denied = |name: &str| !access.may(Describe, Resource::Topic, name);
-    if !asked.topic_id.is_nil() {
-        return match broker.topic_by_id(asked.topic_id) {
-            Some(topic) if is_denied(&topic.name) => unknown(None, topic.id, DENIED, version),
+    let (access, version) = (&query.access, query.version);
+    let is_denied = |name: &str| !access.authorize(Describe, Resource::Topic, name);
+    if !requested.topic_id.is_nil() {
+        return match broker.topic_by_id(requested.topic_id) {
+            Some(topic) if is_denied(&topic.name) => topic_error(None, topic.id, DENIED, version),
             Some(topic) => describe(routing, &topic),
-            None => unknown(None, asked.topic_id, ResponseError::UnknownTopicId, version),
+            None => topic_error(
+                None,
+                requested.topic_id,
+                ResponseError::UnknownTopicId,
+                version,
+            ),
         };
     }
-    let Some(name) = &asked.name else {
-        return unknown(None, Uuid::nil(), ResponseError::InvalidRequest, version);
+    let Some(name) = &requested.name else {
+        return topic_error(None, Uuid::nil(), ResponseError::InvalidRequest, version);
     };
     let code = match broker.find_topic(name) {
         _ if is_denied(name) => DENIED,
         Ok(topic) => return describe(routing, &topic),
-        Err(NoTopic::Unknown) if all.creates && !access.may_create(name) => DENIED,
+        Err(NoTopic::Unknown) if query.auto_create && !access.authorize_create(name) => DENIED,
         Err(_) if !broker.valid_topic_name(name) => ResponseError::InvalidTopicException,
         Err(reason) => error_code::no_topic_in_metadata(reason),
     };
-    unknown(Some(name.clone()), Uuid::nil(), code, version)
+    topic_error(Some(name.clone()), Uuid::nil(), code, version)
 }
 
-fn unknown(
+fn topic_error(
     name: Option<TopicName>,
     id: Uuid,
     code: ResponseError,
@@ -240,7 +251,7 @@ fn unknown(
     // Versions without null names carry an empty one.
     topic.name = name.or_else(|| (version < BY_ID).then(TopicName::default));
     topic.topic_id = id;
-    topic.topic_authorized_operations = operations::NOT_GIVEN;
+    topic.topic_authorized_operations = operations::OMITTED;
     topic
 }
 
@@ -248,7 +259,7 @@ fn describe(routing: &Routing<'_>, hosted: &HostedTopic) -> MetadataResponseTopi
     let mut topic = MetadataResponseTopic::default();
     topic.name = Some(TopicName(hosted.name.clone()));
     topic.topic_id = hosted.id;
-    topic.topic_authorized_operations = operations::NOT_GIVEN;
+    topic.topic_authorized_operations = operations::OMITTED;
     for (index, slot) in (0_i32..).zip(&hosted.partitions) {
         let mut partition = MetadataResponsePartition::default();
         partition.partition_index = index;

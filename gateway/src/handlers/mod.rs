@@ -63,13 +63,13 @@ use store_adapter::ids::ProducerId;
 
 use crate::broker::Broker;
 use crate::protocol::api::{
-    ADD_OF_BROKERS_FROM, ApiRequest, ApiResponse, CloseReason, RequestContext, Staged,
+    ADD_PARTITIONS_BATCHED_FROM, ApiRequest, ApiResponse, CloseReason, RequestContext, Staged,
 };
 use crate::protocol::turns::{Key, Keys, Turn};
 use crate::protocol::wire::codec;
 
 /// A response of at least this size must first reserve memory from the response budget.
-const ROOM_FROM: usize = 64 << 10;
+const BUDGETED_RESPONSE_MIN: usize = 64 << 10;
 
 impl Broker {
     /// Runs a request's first stage, in order with the other requests of its connection. The
@@ -85,13 +85,15 @@ impl Broker {
         if forward::applies(self, &request) {
             return forward::handle(self, context, request);
         }
-        let turn = match in_its_place(context, &request).await {
+        let turn = match await_ordering(context, &request).await {
             Ok(turn) => turn,
             Err(reason) => return Staged::Close(reason),
         };
         let staged = handle(self, context, request).await;
         match turn {
-            Some(turn) => turn.keep(&*self.env().runtime, context.admitted.clone(), staged),
+            Some(turn) => {
+                turn.hold_until_response(&*self.env().runtime, context.admitted.clone(), staged)
+            }
             None => staged,
         }
     }
@@ -127,7 +129,7 @@ async fn handle(
         }
         ApiRequest::ListGroups(request) => list_groups::handle(broker, context, *request),
         ApiRequest::ApiVersions(request) => {
-            let response = api_versions::answer(context, &request, &broker.features());
+            let response = api_versions::build_response(context, &request, &broker.features());
             Staged::Now(ApiResponse::ApiVersions(Box::new(response)))
         }
         ApiRequest::CreateTopics(request) => create_topics::handle(broker, context, *request),
@@ -195,12 +197,12 @@ async fn handle(
 /// Waits for the connection's earlier requests with the same transactional ID, producer or group
 /// (`INV-W2`). Returns a [`Turn`] if later ones must wait for this request. Produce does its own
 /// ordering, and the remaining APIs need none here.
-async fn in_its_place(
+async fn await_ordering(
     context: &RequestContext,
     request: &ApiRequest,
 ) -> Result<Option<Turn>, CloseReason> {
     let connection = &context.connection;
-    let of_session = |id: &StrBytes, producer: kp::ProducerId| {
+    let session_keys = |id: &StrBytes, producer: kp::ProducerId| {
         let mut keys: Keys = smallvec![Key::Transaction(shared_text(id))];
         if producer.0 >= 0 {
             keys.push(Key::Producer(ProducerId(producer.0)));
@@ -210,86 +212,90 @@ async fn in_its_place(
     let keys: Keys = match request {
         ApiRequest::OffsetCommit(request) => {
             let group = || smallvec![Key::Group(shared_text(&request.group_id))];
-            connection.turns.free(group).await?;
+            connection.turns.wait_unlocked(group).await?;
             return Ok(None);
         }
         ApiRequest::InitProducerId(request) => {
             let Some(id) = &request.transactional_id else {
                 return Ok(None);
             };
-            of_session(id, request.producer_id)
+            session_keys(id, request.producer_id)
         }
-        ApiRequest::AddPartitionsToTxn(request) if context.version < ADD_OF_BROKERS_FROM => {
-            of_session(
+        ApiRequest::AddPartitionsToTxn(request)
+            if context.version < ADD_PARTITIONS_BATCHED_FROM =>
+        {
+            session_keys(
                 &request.v3_and_below_transactional_id,
                 request.v3_and_below_producer_id,
             )
         }
         ApiRequest::AddOffsetsToTxn(request) => {
-            of_session(&request.transactional_id, request.producer_id)
+            session_keys(&request.transactional_id, request.producer_id)
         }
-        ApiRequest::EndTxn(request) => of_session(&request.transactional_id, request.producer_id),
+        ApiRequest::EndTxn(request) => session_keys(&request.transactional_id, request.producer_id),
         ApiRequest::TxnOffsetCommit(request) => {
-            let mut keys = of_session(&request.transactional_id, request.producer_id);
+            let mut keys = session_keys(&request.transactional_id, request.producer_id);
             keys.push(Key::Group(shared_text(&request.group_id)));
             keys
         }
         _ => return Ok(None),
     };
-    Turn::next(connection, keys).await.map(Some)
+    Turn::acquire(connection, keys).await.map(Some)
 }
 
 /// Builds a response within the response memory budget. A large response is not held while it is
 /// queued: it is rebuilt when it is next to be sent and the budget has space.
-fn bounded(
+fn stage_within_budget(
     broker: &Arc<Broker>,
     context: &RequestContext,
     build: impl Fn(&Arc<Broker>) -> ApiResponse + Send + 'static,
 ) -> Staged<ApiResponse> {
-    match small(broker, context.version, &build) {
+    match build_if_small(broker, context.version, &build) {
         Ok(response) => Staged::Now(response),
         Err(bytes) => {
             let broker = Arc::clone(broker);
-            Staged::Later(Box::pin(async move { filled(&broker, bytes, build).await }))
+            Staged::Later(Box::pin(async move {
+                reserve_and_build(&broker, bytes, build).await
+            }))
         }
     }
 }
 
-/// Like [`bounded`], for a response that is already next to be sent.
-async fn in_turn(
+/// Like [`stage_within_budget`], for a response that is already next to be sent.
+async fn build_within_budget(
     broker: &Arc<Broker>,
     version: i16,
     build: impl Fn(&Arc<Broker>) -> ApiResponse,
 ) -> ApiResponse {
-    match small(broker, version, &build) {
+    match build_if_small(broker, version, &build) {
         Ok(response) => response,
-        Err(bytes) => filled(broker, bytes, build).await,
+        Err(bytes) => reserve_and_build(broker, bytes, build).await,
     }
 }
 
 /// Builds the response and returns it if it is small. Otherwise returns its size as `Err`.
-fn small(
+fn build_if_small(
     broker: &Arc<Broker>,
     version: i16,
     build: &impl Fn(&Arc<Broker>) -> ApiResponse,
 ) -> Result<ApiResponse, usize> {
     let response = build(broker);
     let bytes = codec::body_len(&response, version);
-    if bytes < ROOM_FROM {
+    if bytes < BUDGETED_RESPONSE_MIN {
         Ok(response)
     } else {
         Err(bytes)
     }
 }
 
-async fn filled(
+async fn reserve_and_build(
     broker: &Arc<Broker>,
     bytes: usize,
     build: impl Fn(&Arc<Broker>) -> ApiResponse,
 ) -> ApiResponse {
-    let room = broker.answers().room(bytes).await;
+    let reservation = broker.response_budget().reserve(bytes).await;
     let mut response = build(broker);
-    response.put_room(room.into());
+    response.set_reservation(reservation.into());
     response
 }
 

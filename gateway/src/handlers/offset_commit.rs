@@ -19,7 +19,7 @@ use kafka_protocol::messages::offset_commit_response::{
 };
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
-use super::shared::new_offsets::{self, Asked, Outcomes};
+use super::shared::new_offsets::{self, Outcomes, RequestedOffset};
 use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -34,17 +34,17 @@ pub(crate) fn handle(
 ) -> Staged<ApiResponse> {
     let mut offsets = Vec::new();
     let topics = request.topics.iter();
-    let topics = topics.map(|topic| (&topic.name, topic.partitions.iter().map(asked)));
-    let outcomes = new_offsets::judge(broker, topics, &mut offsets);
+    let topics = topics.map(|topic| (&topic.name, topic.partitions.iter().map(requested_offset)));
+    let outcomes = new_offsets::validate(broker, topics, &mut offsets);
     if !outcomes.any_exists() {
-        return Staged::Now(answer(outcomes, None));
+        return Staged::Now(build_response(outcomes, None));
     }
     match commit(broker, context.version, request, offsets) {
         Ok(pending) => Staged::Later(Box::pin(async move {
             let failed = pending.durable().await.err();
-            answer(outcomes, failed.map(error_code::group))
+            build_response(outcomes, failed.map(error_code::group))
         })),
-        Err(error) => Staged::Now(answer(outcomes, Some(error_code::consumer(&error)))),
+        Err(error) => Staged::Now(build_response(outcomes, Some(error_code::consumer(&error)))),
     }
 }
 
@@ -74,16 +74,16 @@ fn commit(
         .commit_by_epoch(&request.group_id, commit, version >= 9)
 }
 
-fn asked(asked: &OffsetCommitRequestPartition) -> Asked<'_> {
-    Asked {
-        partition: asked.partition_index,
-        offset: asked.committed_offset,
-        leader_epoch: asked.committed_leader_epoch,
-        metadata: asked.committed_metadata.as_ref(),
+fn requested_offset(requested_offset: &OffsetCommitRequestPartition) -> RequestedOffset<'_> {
+    RequestedOffset {
+        partition: requested_offset.partition_index,
+        offset: requested_offset.committed_offset,
+        leader_epoch: requested_offset.committed_leader_epoch,
+        metadata: requested_offset.committed_metadata.as_ref(),
     }
 }
 
-fn answer(outcomes: Outcomes, failed: Option<ResponseError>) -> ApiResponse {
+fn build_response(outcomes: Outcomes, failed: Option<ResponseError>) -> ApiResponse {
     let topics = outcomes.codes(failed).map(|(name, codes)| {
         let partitions = codes.map(|(index, code)| {
             OffsetCommitResponsePartition::default()

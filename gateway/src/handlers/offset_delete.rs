@@ -33,38 +33,43 @@ pub(crate) fn handle(
             let hosted = hosted.as_ref();
             hosted.is_some_and(|hosted| hosted.partition(*index).is_some())
         };
-        let asked = topic.partitions.iter().map(|asked| asked.partition_index);
-        let (there, missing): (Vec<i32>, Vec<i32>) = asked.partition(exists);
+        let requested = topic
+            .partitions
+            .iter()
+            .map(|requested| requested.partition_index);
+        let (existing, missing): (Vec<i32>, Vec<i32>) = requested.partition(exists);
         let topic: Arc<str> = shared_text(&topic.name);
-        for (list, partitions) in [(&mut known, there), (&mut unknown, missing)] {
+        for (list, partitions) in [(&mut known, existing), (&mut unknown, missing)] {
             if !partitions.is_empty() {
                 let topic = Arc::clone(&topic);
                 list.push(TopicPartitions { topic, partitions });
             }
         }
     }
-    let mut answered: Vec<OffsetDeleteResponseTopic> = unknown
+    let mut results: Vec<OffsetDeleteResponseTopic> = unknown
         .iter()
         .map(|topic| entry(topic, UNKNOWN.code()))
         .collect();
     // If none of the partitions exists, the group is not consulted.
     if known.is_empty() {
-        return Staged::Now(answer(answered, 0));
+        return Staged::Now(build_response(results, 0));
     }
     let (outcomes, pending) = match broker.offsets().delete(&request.group_id, &known) {
         Ok(deleted) => deleted,
-        Err(error) => return Staged::Now(answer(Vec::new(), error_code::group(error).code())),
+        Err(error) => {
+            return Staged::Now(build_response(Vec::new(), error_code::group(error).code()));
+        }
     };
     for (topic, outcome) in known.iter().zip(outcomes) {
         let code = outcome
             .err()
             .map_or(0, |error| error_code::group(error).code());
-        answered.push(entry(topic, code));
+        results.push(entry(topic, code));
     }
     Staged::Later(Box::pin(async move {
         match pending.durable().await {
-            Ok(()) => answer(answered, 0),
-            Err(error) => answer(Vec::new(), error_code::group(error).code()),
+            Ok(()) => build_response(results, 0),
+            Err(error) => build_response(Vec::new(), error_code::group(error).code()),
         }
     }))
 }
@@ -80,7 +85,7 @@ fn entry(topic: &TopicPartitions, code: i16) -> OffsetDeleteResponseTopic {
         .with_partitions(partitions.collect())
 }
 
-fn answer(topics: Vec<OffsetDeleteResponseTopic>, code: i16) -> ApiResponse {
+fn build_response(topics: Vec<OffsetDeleteResponseTopic>, code: i16) -> ApiResponse {
     let response = OffsetDeleteResponse::default()
         .with_error_code(code)
         .with_topics(topics);

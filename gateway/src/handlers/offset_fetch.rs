@@ -23,7 +23,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{in_turn, shared_text, text};
+use super::{build_within_budget, shared_text, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -32,10 +32,10 @@ use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 /// retries, it reads Kafka's -1 as "no offset", applies `auto.offset.reset`, and so repeats or
 /// skips records. -1000 is librdkafka's value for "fetch the committed offset". Other clients check
 /// only the error code.
-const ASK_AGAIN: i64 = -1000;
+const UNSTABLE_OFFSET: i64 = -1000;
 
 /// One partition's offset, leader epoch, metadata and error code.
-type Shown = (i64, i32, StrBytes, i16);
+type OffsetFields = (i64, i32, StrBytes, i16);
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -44,12 +44,12 @@ pub(crate) fn handle(
 ) -> Staged<ApiResponse> {
     let (broker, version) = (broker.clone(), context.version);
     Staged::Later(Box::pin(async move {
-        let lost = lost_groups(&broker, version, &request).await;
-        in_turn(&broker, version, |broker| {
+        let unconfirmed = unconfirmed_groups(&broker, version, &request).await;
+        build_within_budget(&broker, version, |broker| {
             let response = if version >= 8 {
-                several(broker, &lost, &request)
+                batched_response(broker, &unconfirmed, &request)
             } else {
-                single(broker, &lost, version, &request)
+                single_group_response(broker, &unconfirmed, version, &request)
             };
             ApiResponse::OffsetFetch(Box::new(response.into()))
         })
@@ -58,42 +58,50 @@ pub(crate) fn handle(
 }
 
 /// The groups whose ownership this broker cannot confirm. Their offsets may be stale (INV-V2).
-type Lost = BTreeMap<StrBytes, GroupError>;
+type Unconfirmed = BTreeMap<StrBytes, GroupError>;
 
-async fn lost_groups(broker: &Broker, version: i16, request: &OffsetFetchRequest) -> Lost {
-    let several = request.groups.iter().map(|group| &group.group_id);
-    let (mut lost, mut by_slot) = (Lost::new(), BTreeMap::new());
-    for group in several.chain((version < 8).then_some(&request.group_id)) {
+async fn unconfirmed_groups(
+    broker: &Broker,
+    version: i16,
+    request: &OffsetFetchRequest,
+) -> Unconfirmed {
+    let batched = request.groups.iter().map(|group| &group.group_id);
+    let (mut unconfirmed, mut by_slot) = (Unconfirmed::new(), BTreeMap::new());
+    for group in batched.chain((version < 8).then_some(&request.group_id)) {
         let slot = broker.offsets().held_slot(group);
         let confirmed = match by_slot.get(&slot) {
             Some(known) => *known,
             None => broker.confirm_coordinator(group).await,
         };
         by_slot.insert(slot, confirmed);
-        lost.extend(confirmed.err().map(|error| (group.0.clone(), error)));
+        unconfirmed.extend(confirmed.err().map(|error| (group.0.clone(), error)));
     }
-    lost
+    unconfirmed
 }
 
 fn fetch(
     broker: &Broker,
-    lost: &Lost,
+    unconfirmed: &Unconfirmed,
     group: &StrBytes,
-    asked: Option<&[TopicPartitions]>,
+    requested: Option<&[TopicPartitions]>,
     require_stable: bool,
 ) -> Result<Vec<FetchedTopic>, GroupError> {
-    match lost.get(group) {
+    match unconfirmed.get(group) {
         Some(error) => Err(*error),
-        None => broker.offsets().fetch(group, asked, require_stable),
+        None => broker.offsets().fetch(group, requested, require_stable),
     }
 }
 
 /// Builds the response from v8, for several groups.
-fn several(broker: &Broker, lost: &Lost, request: &OffsetFetchRequest) -> OffsetFetchResponse {
+fn batched_response(
+    broker: &Broker,
+    unconfirmed: &Unconfirmed,
+    request: &OffsetFetchRequest,
+) -> OffsetFetchResponse {
     let mut seen = BTreeSet::new();
     let groups = request.groups.iter().map(|group| {
         if seen.insert(&group.group_id) {
-            return one_of_many(broker, lost, group, request.require_stable);
+            return batched_group(broker, unconfirmed, group, request.require_stable);
         }
         // Rejecting duplicates keeps a small request from causing a huge response.
         OffsetFetchResponseGroup::default()
@@ -104,36 +112,40 @@ fn several(broker: &Broker, lost: &Lost, request: &OffsetFetchRequest) -> Offset
 }
 
 /// Builds the response up to v7, for one group.
-fn single(
+fn single_group_response(
     broker: &Broker,
-    lost: &Lost,
+    unconfirmed: &Unconfirmed,
     version: i16,
     request: &OffsetFetchRequest,
 ) -> OffsetFetchResponse {
-    let asked = request.topics.as_ref().map(|topics| {
+    let requested = request.topics.as_ref().map(|topics| {
         let topic = topics
             .iter()
             .map(|topic| (&topic.name, &topic.partition_indexes));
-        asked(topic)
+        requested_partitions(topic)
     });
     let fetched = fetch(
         broker,
-        lost,
+        unconfirmed,
         &request.group_id,
-        asked.as_deref(),
+        requested.as_deref(),
         request.require_stable,
     );
     let code = fetched.as_ref().err().map_or(0, |error| code(*error));
-    let topics = fetched.unwrap_or_else(|_| unknown(asked.unwrap_or_default()));
+    let topics = fetched.unwrap_or_else(|_| without_offsets(requested.unwrap_or_default()));
     let topics = topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|(index, fetched)| {
-            let (offset, leader_epoch, metadata, own) = shown(fetched);
+            let (offset, leader_epoch, metadata, partition_code) = offset_fields(fetched);
             OffsetFetchResponsePartition::default()
                 .with_partition_index(*index)
                 .with_committed_offset(offset)
                 .with_committed_leader_epoch(leader_epoch)
                 .with_metadata(Some(metadata))
-                .with_error_code(if own != 0 { own } else { code })
+                .with_error_code(if partition_code != 0 {
+                    partition_code
+                } else {
+                    code
+                })
         });
         OffsetFetchResponseTopic::default()
             .with_name(TopicName(text(&topic.topic)))
@@ -143,23 +155,23 @@ fn single(
     response.with_error_code(if version >= 2 { code } else { 0 })
 }
 
-fn one_of_many(
+fn batched_group(
     broker: &Broker,
-    lost: &Lost,
+    unconfirmed: &Unconfirmed,
     group: &OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
-    let asked = group.topics.as_ref().map(|topics| {
+    let requested = group.topics.as_ref().map(|topics| {
         let topic = topics
             .iter()
             .map(|topic| (&topic.name, &topic.partition_indexes));
-        asked(topic)
+        requested_partitions(topic)
     });
     let fetched = fetch(
         broker,
-        lost,
+        unconfirmed,
         &group.group_id,
-        asked.as_deref(),
+        requested.as_deref(),
         require_stable,
     );
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
@@ -173,18 +185,18 @@ fn one_of_many(
         return response.with_error_code(error_code::consumer(&error).code());
     }
     match fetched {
-        Ok(topics) => response.with_topics(topics.iter().map(topic_of_many).collect()),
+        Ok(topics) => response.with_topics(topics.iter().map(batched_topic).collect()),
         Err(error) => response.with_error_code(code(error)),
     }
 }
 
-fn topic_of_many(topic: &FetchedTopic) -> OffsetFetchResponseTopics {
+fn batched_topic(topic: &FetchedTopic) -> OffsetFetchResponseTopics {
     let partitions = topic.partitions.iter().map(|(index, fetched)| {
-        let (offset, leader_epoch, metadata, code) = shown(fetched);
+        let (offset, leader_epoch, metadata, code) = offset_fields(fetched);
         let is_unstable = *fetched == FetchedOffset::Unstable;
         OffsetFetchResponsePartitions::default()
             .with_partition_index(*index)
-            .with_committed_offset(if is_unstable { ASK_AGAIN } else { offset })
+            .with_committed_offset(if is_unstable { UNSTABLE_OFFSET } else { offset })
             .with_committed_leader_epoch(leader_epoch)
             .with_metadata(Some(metadata))
             .with_error_code(code)
@@ -195,7 +207,9 @@ fn topic_of_many(topic: &FetchedTopic) -> OffsetFetchResponseTopics {
 }
 
 /// The requested partitions without duplicates, which could inflate the response.
-fn asked<'a>(topics: impl Iterator<Item = (&'a TopicName, &'a Vec<i32>)>) -> Vec<TopicPartitions> {
+fn requested_partitions<'a>(
+    topics: impl Iterator<Item = (&'a TopicName, &'a Vec<i32>)>,
+) -> Vec<TopicPartitions> {
     let mut seen = BTreeSet::new();
     let topic = |(name, partitions): (&'a TopicName, &'a Vec<i32>)| TopicPartitions {
         topic: shared_text(name),
@@ -208,16 +222,16 @@ fn asked<'a>(topics: impl Iterator<Item = (&'a TopicName, &'a Vec<i32>)>) -> Vec
     topics.map(topic).collect()
 }
 
-fn unknown(asked: Vec<TopicPartitions>) -> Vec<FetchedTopic> {
+fn without_offsets(requested: Vec<TopicPartitions>) -> Vec<FetchedTopic> {
     let none = |number| (number, FetchedOffset::None);
-    let topic = |asked: TopicPartitions| FetchedTopic {
-        topic: asked.topic,
-        partitions: asked.partitions.into_iter().map(none).collect(),
+    let topic = |requested: TopicPartitions| FetchedTopic {
+        topic: requested.topic,
+        partitions: requested.partitions.into_iter().map(none).collect(),
     };
-    asked.into_iter().map(topic).collect()
+    requested.into_iter().map(topic).collect()
 }
 
-fn shown(fetched: &FetchedOffset) -> Shown {
+fn offset_fields(fetched: &FetchedOffset) -> OffsetFields {
     match fetched {
         FetchedOffset::Committed {
             offset,

@@ -12,8 +12,8 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, TopicName,
 };
 
-use super::shared::led;
-use crate::broker::{Broker, Confirmed};
+use super::shared::leadership;
+use crate::broker::{Broker, OwnershipChecks};
 use crate::handlers::error_code;
 use crate::partition::EpochEnd;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -26,38 +26,39 @@ pub(crate) fn handle(
     let broker = broker.clone();
     Staged::Later(Box::pin(async move {
         let mut response = OffsetForLeaderEpochResponse::default();
-        let mut confirmed = Confirmed::new();
+        let mut confirmed = OwnershipChecks::new();
         for topic in request.topics {
-            let mut answered = OffsetForLeaderTopicResult::default();
-            for asked in &topic.partitions {
-                let found = one(&broker, &mut confirmed, &topic.topic, asked).await;
+            let mut topic_result = OffsetForLeaderTopicResult::default();
+            for requested in &topic.partitions {
+                let found = epoch_end(&broker, &mut confirmed, &topic.topic, requested).await;
                 let mut result = EpochEndOffset::default();
-                result.partition = asked.partition;
+                result.partition = requested.partition;
                 let end = found.unwrap_or_else(|code| {
                     result.error_code = code.code();
                     EpochEnd::UNKNOWN
                 });
                 result.leader_epoch = end.epoch;
                 result.end_offset = end.end_offset;
-                answered.partitions.push(result);
+                topic_result.partitions.push(result);
             }
-            answered.topic = topic.topic;
-            response.topics.push(answered);
+            topic_result.topic = topic.topic;
+            response.topics.push(topic_result);
         }
         ApiResponse::OffsetForLeaderEpoch(Box::new(response))
     }))
 }
 
-async fn one(
+async fn epoch_end(
     broker: &Broker,
-    confirmed: &mut Confirmed,
+    confirmed: &mut OwnershipChecks,
     topic: &TopicName,
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
 ) -> Result<EpochEnd, ResponseError> {
-    let partition = led::partition(broker, topic, asked.partition, confirmed).await?;
+    let partition =
+        leadership::confirmed_partition(broker, topic, requested.partition, confirmed).await?;
     partition
-        .check_leader_epoch(asked.current_leader_epoch)
+        .check_leader_epoch(requested.current_leader_epoch)
         .map_err(|error| error_code::read(&error))?;
-    let end = partition.end_of_epoch(asked.leader_epoch).await;
+    let end = partition.end_of_epoch(requested.leader_epoch).await;
     end.map_err(|error| error_code::read(&error))
 }

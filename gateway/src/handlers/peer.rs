@@ -43,7 +43,7 @@ impl Broker {
             }
             Request::Producers(partitions) => Ok(describe_producers::serve(self, &partitions)),
             Request::Hint(hint) => {
-                self.take_hint(hint).await;
+                self.handle_hint(hint).await;
                 Ok(Response::Done)
             }
             Request::CatchUp => {
@@ -57,7 +57,7 @@ impl Broker {
         Some(outcome.unwrap_or_else(Response::Failed))
     }
 
-    async fn take_hint(&self, hint: Hint) {
+    async fn handle_hint(&self, hint: Hint) {
         match (hint, self.node()) {
             (Hint::Queue, _) => self.wakes().receive.notify_one(),
             (Hint::Done, _) => self.wakes().settle.notify_one(),

@@ -14,10 +14,10 @@
 //! requests on the connection proceed, and later non-transactional batches wait in their first
 //! stage.
 
-mod answers;
-mod judged;
+mod compressed;
 mod leader;
-mod whole;
+mod request_checks;
+mod responses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,27 +32,27 @@ use store_adapter::batch::BatchHeader;
 use store_adapter::runtime::BoxFuture;
 use tokio::sync::oneshot;
 
-use self::answers::{appended, failed, refused};
-use self::judged::{Judged, Verdict};
-use self::whole::BatchesOf;
-use crate::broker::txns::{self, Candidate, Looked, Question, Verification};
+use self::compressed::{Validation, Validations};
+use self::request_checks::BatchKinds;
+use self::responses::{appended, failed, rejected};
+use crate::broker::txns::{self, Candidate, Precheck, Verification, VerifyRequest};
 use crate::broker::{Broker, HostedTopic};
 use crate::handlers::error_code;
 use crate::partition::validate::{self, ValidateError};
-use crate::partition::{AppendError, Appended, Opening, Partition, Ticket};
+use crate::partition::{AppendError, Appended, Partition, Ticket, TxnStart};
 use crate::protocol::api::{ApiResponse, CloseReason, RequestContext, Staged};
 use crate::protocol::turns::{Key, Keys, Turn};
 
 /// A partition's position in the request and response: indexes into the topic and partition arrays.
-type Place = (usize, usize);
+type Position = (usize, usize);
 
 /// Minimum wait for a commit. In Kafka, `timeout_ms` bounds only the wait for replicas: the
 /// leader's own append completes even if the timeout is zero or negative.
-const COMMIT_PATIENCE_MIN: Duration = Duration::from_secs(1);
+const COMMIT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// One partition of the request after the first stage.
 enum Outcome {
-    Refused(Refusal),
+    Rejected(Rejection),
     Appending {
         ticket: Ticket,
         timestamp: Timestamp,
@@ -61,7 +61,7 @@ enum Outcome {
 }
 
 /// Why a batch is rejected without being queued.
-enum Refusal {
+enum Rejection {
     Code(ResponseError),
     Invalid(ValidateError, Option<i64>),
 }
@@ -74,16 +74,16 @@ enum Timestamp {
 }
 
 /// A request whose batches are not yet queued.
-struct Unordered {
+struct PendingAppend {
     broker: Arc<Broker>,
     context: RequestContext,
     request: ProduceRequest,
     /// An error that rejects every partition of the request.
-    whole: Option<ResponseError>,
+    request_error: Option<ResponseError>,
     hosted: Vec<Result<Arc<HostedTopic>, ResponseError>>,
-    duplicates: BTreeSet<Place>,
+    duplicates: BTreeSet<Position>,
     /// Validation results for the batches that needed decompression or recompression.
-    judged: Judged,
+    validated: Validations,
 }
 
 /// The first stage validates, verifies, deduplicates and queues the batches. The second stage waits
@@ -93,64 +93,68 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: ProduceRequest,
 ) -> Staged<ApiResponse> {
-    let (whole, batches) = match whole::judge(&request) {
+    let (request_error, batches) = match request_checks::classify(&request) {
         Ok(batches) => (None, batches),
-        Err(code) => (Some(code), BatchesOf::default()),
+        Err(code) => (Some(code), BatchKinds::default()),
     };
     let turns = &context.connection.turns;
     let keys = batches.keys(&request);
-    let free = if batches.others {
+    let ready = if batches.has_non_transactional {
         // Non-transactional batches must be appended after all earlier batches of the connection.
-        turns.none().await
+        turns.wait_idle().await
     } else {
         let with_others = || keys.iter().cloned().chain([Key::OtherBatches]).collect();
-        turns.free(with_others).await
+        turns.wait_unlocked(with_others).await
     };
-    if let Err(reason) = free {
+    if let Err(reason) = ready {
         return Staged::Close(reason);
     }
-    let mut unordered = Unordered {
+    let mut pending = PendingAppend {
         broker: broker.clone(),
         context: context.clone(),
-        whole,
+        request_error,
         hosted: find_topics(broker, context, &request.topic_data),
         duplicates: duplicate_partitions(&request.topic_data),
         request,
-        judged: Judged::new(),
+        validated: Validations::new(),
     };
-    unordered.judge().await;
+    pending.validate_compressed().await;
     if batches.producer.is_none() {
-        return unordered.now(&BTreeMap::new());
+        return pending.enqueue_now(&BTreeMap::new());
     }
-    let (places, candidates) = unordered.candidates();
-    match txns::look(broker, context.version, candidates) {
-        Looked::Known(verified) => unordered.now(&places.into_iter().zip(verified).collect()),
-        // With acks=0 an error closes the connection, which must happen before the next request.
-        Looked::Asks(question) if unordered.request.acks == 0 => {
-            let verified = unordered.ask(places, question).await;
-            unordered.now(&verified)
+    let (positions, candidates) = pending.candidates();
+    match txns::precheck(broker, context.version, candidates) {
+        Precheck::Resolved(verified) => {
+            pending.enqueue_now(&positions.into_iter().zip(verified).collect())
         }
-        Looked::Asks(question) => unordered.verified(keys, places, question),
+        // With acks=0 an error closes the connection, which must happen before the next request.
+        Precheck::NeedsCoordinator(verification) if pending.request.acks == 0 => {
+            let verified = pending.verify(positions, verification).await;
+            pending.enqueue_now(&verified)
+        }
+        Precheck::NeedsCoordinator(verification) => {
+            pending.verify_and_enqueue(keys, positions, verification)
+        }
     }
 }
 
-impl Unordered {
+impl PendingAppend {
     /// Queues or rejects each partition's batch.
-    fn order(&mut self, verified: &BTreeMap<Place, Verification>) -> Vec<(Place, Outcome)> {
-        let mut judged = std::mem::take(&mut self.judged);
+    fn enqueue(&mut self, verified: &BTreeMap<Position, Verification>) -> Vec<(Position, Outcome)> {
+        let mut validated = std::mem::take(&mut self.validated);
         let mut outcomes = Vec::new();
         for (t, (topic, hosted)) in self.request.topic_data.iter().zip(&self.hosted).enumerate() {
             for (p, data) in topic.partition_data.iter().enumerate() {
-                let refuse = |code| Outcome::Refused(Refusal::Code(code));
-                let outcome = match (self.whole, hosted) {
-                    (Some(code), _) => refuse(code),
-                    (None, Err(code)) => refuse(*code),
+                let reject = |code| Outcome::Rejected(Rejection::Code(code));
+                let outcome = match (self.request_error, hosted) {
+                    (Some(code), _) => reject(code),
+                    (None, Err(code)) => reject(*code),
                     (None, Ok(_)) if self.duplicates.contains(&(t, p)) => {
-                        refuse(ResponseError::InvalidRecord)
+                        reject(ResponseError::InvalidRecord)
                     }
                     (None, Ok(hosted)) => {
-                        let judged = judged.remove(&(t, p));
-                        self.append(hosted, data, verified.get(&(t, p)), judged)
+                        let validated = validated.remove(&(t, p));
+                        self.append(hosted, data, verified.get(&(t, p)), validated)
                     }
                 };
                 outcomes.push(((t, p), outcome));
@@ -159,39 +163,39 @@ impl Unordered {
         outcomes
     }
 
-    fn now(mut self, verified: &BTreeMap<Place, Verification>) -> Staged<ApiResponse> {
-        let outcomes = self.order(verified);
+    fn enqueue_now(mut self, verified: &BTreeMap<Position, Verification>) -> Staged<ApiResponse> {
+        let outcomes = self.enqueue(verified);
         if self.request.acks == 0 {
             return unacknowledged(outcomes, self.context.version);
         }
-        let answer = Answering::of(&self);
-        Staged::Later(Box::pin(answer.answer(outcomes)))
+        let response = PendingResponse::new(&self);
+        Staged::Later(Box::pin(response.complete(outcomes)))
     }
 
     /// Queues the batches after transaction verification: inline if the result is ready, otherwise
     /// in a separate task. Neither later requests nor a disconnect affect it (`INV-W2`).
-    fn verified(
+    fn verify_and_enqueue(
         mut self,
         keys: Keys,
-        places: Vec<Place>,
-        question: Question,
+        positions: Vec<Position>,
+        verification: VerifyRequest,
     ) -> Staged<ApiResponse> {
-        let answer = Answering::of(&self);
+        let response = PendingResponse::new(&self);
         let runtime = self.broker.env().runtime.clone();
         let connection = self.context.connection.clone();
-        let mut ordering: BoxFuture<'static, _> = Box::pin(async move {
-            let verified = self.ask(places, question).await;
-            self.order(&verified)
+        let mut queueing: BoxFuture<'static, _> = Box::pin(async move {
+            let verified = self.verify(positions, verification).await;
+            self.enqueue(&verified)
         });
-        if let Some(outcomes) = (&mut ordering).now_or_never() {
-            return Staged::Later(Box::pin(answer.answer(outcomes)));
+        if let Some(outcomes) = (&mut queueing).now_or_never() {
+            return Staged::Later(Box::pin(response.complete(outcomes)));
         }
-        let turn = Turn::take(&connection, keys);
-        let (ordered, wait) = oneshot::channel();
+        let turn = Turn::lock(&connection, keys);
+        let (done, wait) = oneshot::channel();
         let task = async move {
-            let outcomes = ordering.await;
+            let outcomes = queueing.await;
             drop(turn);
-            if ordered.send(outcomes).is_err() {
+            if done.send(outcomes).is_err() {
                 tracing::trace!("produce request was dropped before its response");
             }
         };
@@ -199,31 +203,35 @@ impl Unordered {
         Staged::Later(Box::pin(async move {
             // If the task ended without a result, every partition reports an unknown outcome.
             let outcomes = wait.await.unwrap_or_default();
-            answer.answer(outcomes).await
+            response.complete(outcomes).await
         }))
     }
 
-    async fn ask(&self, places: Vec<Place>, question: Question) -> BTreeMap<Place, Verification> {
+    async fn verify(
+        &self,
+        positions: Vec<Position>,
+        verification: VerifyRequest,
+    ) -> BTreeMap<Position, Verification> {
         let id = self.request.transactional_id.as_ref();
         let id = id.map_or("", |id| id.as_str());
-        let verified = question.ask(&self.broker, &self.context, id).await;
-        places.into_iter().zip(verified).collect()
+        let verified = verification.send(&self.broker, &self.context, id).await;
+        positions.into_iter().zip(verified).collect()
     }
 
     /// The batches that may open a transaction on their partition.
-    fn candidates(&self) -> (Vec<Place>, Vec<Candidate>) {
-        let (mut places, mut candidates) = (Vec::new(), Vec::new());
+    fn candidates(&self) -> (Vec<Position>, Vec<Candidate>) {
+        let (mut positions, mut candidates) = (Vec::new(), Vec::new());
         for (t, (topic, hosted)) in self.request.topic_data.iter().zip(&self.hosted).enumerate() {
             let Ok(hosted) = hosted else { continue };
             for (p, data) in topic.partition_data.iter().enumerate() {
                 let batch = validate::single_batch(data.records.as_ref(), self.context.version);
-                let batch = batch.ok().filter(validate::Single::is_transactional);
+                let batch = batch.ok().filter(validate::SingleBatch::is_transactional);
                 let header = batch.and_then(|batch| BatchHeader::read(batch.bytes()).ok());
                 let partition = hosted.any_partition(data.index);
                 if let (Some(header), Some(partition), false) =
                     (header, partition, self.duplicates.contains(&(t, p)))
                 {
-                    places.push((t, p));
+                    positions.push((t, p));
                     candidates.push(Candidate {
                         topic: hosted.clone(),
                         partition: partition.clone(),
@@ -232,7 +240,7 @@ impl Unordered {
                 }
             }
         }
-        (places, candidates)
+        (positions, candidates)
     }
 
     fn append(
@@ -240,32 +248,32 @@ impl Unordered {
         hosted: &HostedTopic,
         data: &PartitionProduceData,
         verified: Option<&Verification>,
-        judged: Option<Verdict>,
+        validated: Option<Validation>,
     ) -> Outcome {
         let version = self.context.version;
-        let refuse = |code| Outcome::Refused(Refusal::Code(code));
+        let reject = |code| Outcome::Rejected(Rejection::Code(code));
         // Include partitions that are not serving: they must remember the batches they reject.
         let Some(partition) = hosted.any_partition(data.index) else {
-            return refuse(ResponseError::UnknownTopicOrPartition);
+            return reject(ResponseError::UnknownTopicOrPartition);
         };
         let records = match validate::single_batch(data.records.as_ref(), version) {
             Ok(records) => records,
-            Err(error) => return Outcome::Refused(Refusal::Invalid(error, None)),
+            Err(error) => return Outcome::Rejected(Rejection::Invalid(error, None)),
         };
-        let opening = match verified.map_or(Ok(Opening::None), Verification::opening) {
+        let opening = match verified.map_or(Ok(TxnStart::None), Verification::opening) {
             Ok(opening) => opening,
-            Err(why) => return refuse(error_code::unverified(why, version)),
+            Err(why) => return reject(error_code::unverified(why, version)),
         };
         if !matches!(self.request.acks, -1..=1) {
-            return refuse(ResponseError::InvalidRequiredAcks);
+            return reject(ResponseError::InvalidRequiredAcks);
         }
         let now_ms = self.broker.env().clock.wall_ms();
         let admitted = self.context.admitted.clone();
-        let judge = || validate::batch(records, &hosted.rules, now_ms);
-        match judged.unwrap_or_else(judge) {
+        let validate_now = || validate::batch(records, &hosted.rules, now_ms);
+        match validated.unwrap_or_else(validate_now) {
             Ok(valid) if !self.broker.is_current() => {
                 partition.redirect(valid.batch.header());
-                refuse(ResponseError::NotLeaderOrFollower)
+                reject(ResponseError::NotLeaderOrFollower)
             }
             Ok(valid) => match partition.produce(&valid.batch, opening, admitted) {
                 Ok(ticket) => Outcome::Appending {
@@ -275,12 +283,12 @@ impl Unordered {
                         .map_or(Timestamp::Create, Timestamp::LogAppend),
                     partition: partition.clone(),
                 },
-                Err(_) => refuse(error_code::SEQUENCE_REUSED),
+                Err(_) => reject(error_code::SEQUENCE_REUSED),
             },
             Err(error) => {
                 let has_log_start = error_code::validate_has_log_start(&error);
                 let log_start = has_log_start.then(|| partition.visible().log_start);
-                Outcome::Refused(Refusal::Invalid(error, log_start))
+                Outcome::Rejected(Rejection::Invalid(error, log_start))
             }
         }
     }
@@ -310,14 +318,14 @@ fn find_topics(
 }
 
 /// Positions of the partitions that are listed more than once.
-fn duplicate_partitions(topics: &[TopicProduceData]) -> BTreeSet<Place> {
+fn duplicate_partitions(topics: &[TopicProduceData]) -> BTreeSet<Position> {
     let mut first = BTreeMap::new();
     let mut duplicates = BTreeSet::new();
     for (t, topic) in topics.iter().enumerate() {
         for (p, data) in topic.partition_data.iter().enumerate() {
             let key = (topic.topic_id, topic.name.as_str(), data.index);
-            if let Some(place) = first.insert(key, (t, p)) {
-                duplicates.insert(place);
+            if let Some(position) = first.insert(key, (t, p)) {
+                duplicates.insert(position);
                 duplicates.insert((t, p));
             }
         }
@@ -327,13 +335,13 @@ fn duplicate_partitions(topics: &[TopicProduceData]) -> BTreeSet<Place> {
 
 /// Handles acks=0, which has no response. A failure on any partition closes the connection, either
 /// immediately or when its commit fails.
-fn unacknowledged(outcomes: Vec<(Place, Outcome)>, version: i16) -> Staged<ApiResponse> {
+fn unacknowledged(outcomes: Vec<(Position, Outcome)>, version: i16) -> Staged<ApiResponse> {
     let close = move |code: ResponseError| CloseReason::UnacknowledgedError(code.code());
     let mut queued = Vec::new();
     for (_, outcome) in outcomes {
         let code = match outcome {
-            Outcome::Refused(Refusal::Code(code)) => code,
-            Outcome::Refused(Refusal::Invalid(error, _)) => error_code::validate(&error),
+            Outcome::Rejected(Rejection::Code(code)) => code,
+            Outcome::Rejected(Rejection::Invalid(error, _)) => error_code::validate(&error),
             Outcome::Appending { ticket, .. } => match ticket {
                 Ticket::Ready(Ok(_)) => continue,
                 Ticket::Ready(Err(error)) => error_code::append(&error, version),
@@ -359,7 +367,7 @@ fn unacknowledged(outcomes: Vec<(Place, Outcome)>, version: i16) -> Staged<ApiRe
 }
 
 /// A response whose partition results are still pending.
-struct Answering {
+struct PendingResponse {
     broker: Arc<Broker>,
     version: i16,
     listener: usize,
@@ -367,63 +375,66 @@ struct Answering {
     response: ProduceResponse,
 }
 
-impl Answering {
+impl PendingResponse {
     /// Initializes every partition with the error for an unknown outcome.
-    fn of(unordered: &Unordered) -> Self {
-        let version = unordered.context.version;
+    fn new(pending: &PendingAppend) -> Self {
+        let version = pending.context.version;
         let unknown = failed(error_code::append(&AppendError::Uncertain, version), None);
         let mut response = ProduceResponse::default();
-        for topic in &unordered.request.topic_data {
-            let mut answered = TopicProduceResponse::default();
-            answered.name = topic.name.clone();
-            answered.topic_id = topic.topic_id;
-            answered.partition_responses = topic
+        for topic in &pending.request.topic_data {
+            let mut topic_response = TopicProduceResponse::default();
+            topic_response.name = topic.name.clone();
+            topic_response.topic_id = topic.topic_id;
+            topic_response.partition_responses = topic
                 .partition_data
                 .iter()
                 .map(|data| unknown.clone().with_index(data.index))
                 .collect();
-            response.responses.push(answered);
+            response.responses.push(topic_response);
         }
-        let timeout_ms = u64::try_from(unordered.request.timeout_ms).unwrap_or(0);
+        let timeout_ms = u64::try_from(pending.request.timeout_ms).unwrap_or(0);
         Self {
-            broker: unordered.broker.clone(),
+            broker: pending.broker.clone(),
             version,
-            listener: unordered.context.connection.listener,
-            timeout: Duration::from_millis(timeout_ms).max(COMMIT_PATIENCE_MIN),
+            listener: pending.context.connection.listener,
+            timeout: Duration::from_millis(timeout_ms).max(COMMIT_TIMEOUT_MIN),
             response,
         }
     }
 
     /// Waits for the commits and fills in each partition's result.
-    async fn answer(mut self, outcomes: Vec<(Place, Outcome)>) -> ApiResponse {
+    async fn complete(mut self, outcomes: Vec<(Position, Outcome)>) -> ApiResponse {
         let mut deadline = Some(self.broker.env().clock.sleep(self.timeout));
         for ((t, p), outcome) in outcomes {
-            let filled = match outcome {
-                Outcome::Refused(refusal) => refused(refusal),
+            let result = match outcome {
+                Outcome::Rejected(rejection) => rejected(rejection),
                 Outcome::Appending {
                     ticket,
                     timestamp,
                     partition,
                 } => {
-                    let outcome = within(ticket, &mut deadline).await;
-                    let elsewhere = outcome == Err(AppendError::NotLeader);
-                    let mut filled = appended(outcome, timestamp, &partition, self.version);
-                    if elsewhere {
-                        leader::name(&mut filled, self.broker.routing().leader(&partition));
+                    let outcome = await_append(ticket, &mut deadline).await;
+                    let is_not_leader = outcome == Err(AppendError::NotLeader);
+                    let mut result = appended(outcome, timestamp, &partition, self.version);
+                    if is_not_leader {
+                        leader::set_current_leader(
+                            &mut result,
+                            self.broker.routing().leader(&partition),
+                        );
                     }
-                    filled
+                    result
                 }
             };
             let topic = self.response.responses.get_mut(t);
-            let place = topic.and_then(|topic| topic.partition_responses.get_mut(p));
-            if let Some(place) = place {
-                let index = place.index;
-                *place = filled;
-                place.index = index;
+            let entry = topic.and_then(|topic| topic.partition_responses.get_mut(p));
+            if let Some(entry) = entry {
+                let index = entry.index;
+                *entry = result;
+                entry.index = index;
             }
         }
         let broker = &self.broker;
-        leader::locate(&mut self.response, |id| {
+        leader::set_endpoints(&mut self.response, |id| {
             broker.routing().address(id, self.listener)
         });
         ApiResponse::Produce(Box::new(self.response))
@@ -432,7 +443,7 @@ impl Answering {
 
 /// Waits for the append's result, or returns `TimedOut` after `deadline`. A timeout does not cancel
 /// the append.
-async fn within(
+async fn await_append(
     ticket: Ticket,
     deadline: &mut Option<BoxFuture<'static, ()>>,
 ) -> Result<Appended, AppendError> {

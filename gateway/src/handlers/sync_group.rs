@@ -22,9 +22,9 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: &SyncGroupRequest,
 ) -> Staged<ApiResponse> {
-    let told = request.protocol_type.is_some() && request.protocol_name.is_some();
-    if context.version >= 5 && !told {
-        return Staged::Now(answer(Err(GroupError::InconsistentGroupProtocol)));
+    let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
+    if context.version >= 5 && !has_protocol {
+        return Staged::Now(build_response(Err(GroupError::InconsistentGroupProtocol)));
     }
     let assignments = request.assignments.iter().map(|assignment| {
         // Copied, so that the group does not keep the request's buffer alive.
@@ -42,14 +42,14 @@ pub(crate) fn handle(
         assignments: assignments.collect(),
     };
     match broker.groups().sync(&request.group_id, sync) {
-        Reply::Now(reply) => Staged::Now(answer(reply)),
+        Reply::Now(reply) => Staged::Now(build_response(reply)),
         Reply::Later(reply) => Staged::Parked(Box::pin(async move {
-            answer(reply.await.unwrap_or(Err(GroupError::NotCoordinator)))
+            build_response(reply.await.unwrap_or(Err(GroupError::NotCoordinator)))
         })),
     }
 }
 
-fn answer(reply: SyncReply) -> ApiResponse {
+fn build_response(reply: SyncReply) -> ApiResponse {
     let mut response = SyncGroupResponse::default();
     match reply {
         Ok(synced) => {

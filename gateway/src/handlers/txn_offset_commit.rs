@@ -18,7 +18,7 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 };
 use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
-use super::shared::new_offsets::{self, Asked, Outcomes};
+use super::shared::new_offsets::{self, Outcomes, RequestedOffset};
 use super::shared::txn_request;
 use super::shared_text;
 use crate::broker::Broker;
@@ -44,13 +44,16 @@ pub(crate) fn handle(
 ) -> Staged<ApiResponse> {
     let mut offsets = Vec::new();
     let topics = request.topics.iter();
-    let topics = topics.map(|topic| (&topic.name, topic.partitions.iter().map(asked)));
-    let outcomes = new_offsets::judge(broker, topics, &mut offsets);
+    let topics = topics.map(|topic| (&topic.name, topic.partitions.iter().map(requested_offset)));
+    let outcomes = new_offsets::validate(broker, topics, &mut offsets);
     if !outcomes.any_exists() {
-        return Staged::Now(answer(outcomes, None));
+        return Staged::Now(build_response(outcomes, None));
     }
     if request.group_id.is_empty() {
-        return Staged::Now(answer(outcomes, Some(ResponseError::InvalidGroupId)));
+        return Staged::Now(build_response(
+            outcomes,
+            Some(ResponseError::InvalidGroupId),
+        ));
     }
     let commit = Commit {
         version: context.version,
@@ -63,18 +66,18 @@ pub(crate) fn handle(
         instance_id: request.group_instance_id.as_ref().map(shared_text),
     };
     let broker = broker.clone();
-    txn_request::begun(async move {
+    txn_request::start(async move {
         let failed = commit.run(&broker, offsets).await.err();
-        answer(outcomes, failed)
+        build_response(outcomes, failed)
     })
 }
 
 impl Commit {
     async fn run(&self, broker: &Broker, offsets: Vec<NewOffset>) -> Result<(), ResponseError> {
         let txn_seq = self.transaction(broker).await?;
-        let of_group = |error| error_code::txn_group(error, self.version);
+        let group_error = |error| error_code::txn_group(error, self.version);
         let pending = self.stage(broker, txn_seq, offsets)?;
-        pending.durable().await.map_err(of_group)
+        pending.durable().await.map_err(group_error)
     }
 
     /// Verifies that the group is in the transaction, or from v5 adds it. Returns the transaction's
@@ -85,15 +88,15 @@ impl Commit {
         if id.is_empty() {
             return Err(ResponseError::InvalidRequest);
         }
-        let refused = |error| error_code::txn_offsets(error, self.version);
+        let txn_error = |error| error_code::txn_offsets(error, self.version);
         let not_in_txn = || error_code::not_in_txn(self.version);
         if self.version < 5 {
             let verified = coordinators.verify_group(id, session, &self.group).await;
-            return verified.map_err(refused)?.ok_or_else(not_in_txn);
+            return verified.map_err(txn_error)?.ok_or_else(not_in_txn);
         }
         let client = Some(&self.client);
         let added = coordinators.add_groups(id, session, &self.group, client);
-        match added.await.map_err(refused)? {
+        match added.await.map_err(txn_error)? {
             Added::InTxn(txn_seq) => Ok(txn_seq),
             Added::Missing(_) => Err(not_in_txn()),
         }
@@ -124,16 +127,16 @@ impl Commit {
     }
 }
 
-fn asked(asked: &TxnOffsetCommitRequestPartition) -> Asked<'_> {
-    Asked {
-        partition: asked.partition_index,
-        offset: asked.committed_offset,
-        leader_epoch: asked.committed_leader_epoch,
-        metadata: asked.committed_metadata.as_ref(),
+fn requested_offset(requested_offset: &TxnOffsetCommitRequestPartition) -> RequestedOffset<'_> {
+    RequestedOffset {
+        partition: requested_offset.partition_index,
+        offset: requested_offset.committed_offset,
+        leader_epoch: requested_offset.committed_leader_epoch,
+        metadata: requested_offset.committed_metadata.as_ref(),
     }
 }
 
-fn answer(outcomes: Outcomes, failed: Option<ResponseError>) -> ApiResponse {
+fn build_response(outcomes: Outcomes, failed: Option<ResponseError>) -> ApiResponse {
     let topics = outcomes.codes(failed).map(|(name, codes)| {
         let partitions = codes.map(|(index, code)| {
             TxnOffsetCommitResponsePartition::default()

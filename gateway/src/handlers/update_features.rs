@@ -30,8 +30,8 @@ pub(crate) fn handle(
     Staged::Later(Box::pin(async move {
         let features = broker.features();
         let mut updates = request.feature_updates.iter();
-        if let Some(why) = updates.find_map(|update| refusal(update, &features)) {
-            return refused(ResponseError::InvalidUpdateVersion, why);
+        if let Some(why) = updates.find_map(|update| validation_error(update, &features)) {
+            return error_response(ResponseError::InvalidUpdateVersion, why);
         }
         if !request.validate_only {
             let levels: Levels = request
@@ -40,27 +40,27 @@ pub(crate) fn handle(
                 .map(|update| (update.feature.to_string(), update.max_version_level))
                 .collect();
             if let Err(error) = broker.finalize_features(levels).await {
-                return refused(error_code::topic(&error), error.to_string());
+                return error_response(error_code::topic(&error), error.to_string());
             }
         }
         let mut response = UpdateFeaturesResponse::default();
         response.error_message = None;
         if version <= 1 {
             let results = request.feature_updates.iter();
-            response.results = results.map(|update| done(&update.feature)).collect();
+            response.results = results.map(|update| success(&update.feature)).collect();
         }
         ApiResponse::UpdateFeatures(Box::new(response))
     }))
 }
 
-fn refused(code: ResponseError, why: String) -> ApiResponse {
+fn error_response(code: ResponseError, why: String) -> ApiResponse {
     let mut response = UpdateFeaturesResponse::default();
     response.error_code = code.code();
     response.error_message = Some(StrBytes::from_string(why));
     ApiResponse::UpdateFeatures(Box::new(response))
 }
 
-fn done(feature: &StrBytes) -> UpdatableFeatureResult {
+fn success(feature: &StrBytes) -> UpdatableFeatureResult {
     let mut result = UpdatableFeatureResult::default();
     // Copied, so that the response does not keep the request's buffer alive.
     result.feature = StrBytes::from_string(feature.to_string());
@@ -69,7 +69,7 @@ fn done(feature: &StrBytes) -> UpdatableFeatureResult {
 }
 
 /// The error message for an invalid update; `None` if it is valid.
-fn refusal(update: &FeatureUpdateKey, features: &Features) -> Option<String> {
+fn validation_error(update: &FeatureUpdateKey, features: &Features) -> Option<String> {
     let (name, level) = (&update.feature, update.max_version_level);
     // As in Kafka, the `allow_downgrade` flag of v0 is ignored.
     let kind = update.upgrade_type;
@@ -98,7 +98,7 @@ mod tests {
     use crate::protocol::features::Feature;
 
     #[test]
-    fn a_change_must_be_of_the_kind_that_it_says() {
+    fn level_change_must_match_its_upgrade_type() {
         let features = Features {
             table: vec![Feature {
                 name: "f",
@@ -108,15 +108,15 @@ mod tests {
             }],
             epoch: 0,
         };
-        let refuses = |name: &str, level: i16, kind: i8| {
+        let rejects = |name: &str, level: i16, kind: i8| {
             let mut update = FeatureUpdateKey::default();
             update.feature = StrBytes::from_string(name.to_owned());
             update.max_version_level = level;
             update.upgrade_type = kind;
-            refusal(&update, &features).is_some()
+            validation_error(&update, &features).is_some()
         };
         let safe_downgrade = 2;
-        for (level, kind, refused) in [
+        for (level, kind, rejected) in [
             (2, UPGRADE, false),
             (2, safe_downgrade, true),
             (1, UPGRADE, false),
@@ -129,8 +129,8 @@ mod tests {
             (1, 0, true),
             (1, 4, true),
         ] {
-            assert_eq!(refuses("f", level, kind), refused, "{level} by {kind}");
+            assert_eq!(rejects("f", level, kind), rejected, "{level} by {kind}");
         }
-        assert!(refuses("g", 1, UPGRADE));
+        assert!(rejects("g", 1, UPGRADE));
     }
 }

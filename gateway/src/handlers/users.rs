@@ -12,22 +12,22 @@ use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 
-use super::shared::failed::{failed, unless_written};
+use super::shared::failed::{failed, or_storage_error};
 use super::text;
 use crate::broker::Broker;
 use crate::protocol::api::{ApiRequest, ApiResponse, Staged};
 use crate::protocol::scram::{ITERATIONS, Scram};
 
 type Credentials = BTreeSet<Credential>;
-type Refusal = (ResponseError, &'static str);
+type Rejection = (ResponseError, &'static str);
 /// A mechanism's code, and its new credential or `None` to delete it.
 type Change<'a> = (i8, Option<&'a ScramCredentialUpsertion>);
 
-const NOT_FOUND: Refusal = (
+const NOT_FOUND: Rejection = (
     ResponseError::ResourceNotFound,
     "The credential does not exist.",
 );
-const TWICE: Refusal = (
+const DUPLICATE: Rejection = (
     ResponseError::DuplicateResource,
     "The user is named more than once.",
 );
@@ -56,7 +56,7 @@ pub(crate) fn describe(
             Some(info.with_iterations(iterations.cast_signed()))
         });
         let infos: Vec<_> = infos.filter(|_| !is_repeated).collect();
-        let error = (infos.is_empty()).then_some(if is_repeated { TWICE } else { NOT_FOUND });
+        let error = (infos.is_empty()).then_some(if is_repeated { DUPLICATE } else { NOT_FOUND });
         DescribeUserScramCredentialsResult::default()
             .with_user(text(user))
             .with_error_code(error.map_or(0, |it| it.0.code()))
@@ -72,16 +72,16 @@ pub(crate) fn describe(
 
 pub(crate) fn alter(
     broker: &Arc<Broker>,
-    asked: Box<kp::AlterUserScramCredentialsRequest>,
+    body: Box<kp::AlterUserScramCredentialsRequest>,
 ) -> Staged<ApiResponse> {
-    let request = ApiRequest::AlterUserScramCredentials(asked.clone());
+    let request = ApiRequest::AlterUserScramCredentials(body.clone());
     let Some(node) = broker.node().cloned() else {
         let why = "This broker has no volume.";
         return Staged::Now(failed(&request, ResponseError::SecurityDisabled, why));
     };
     let edit = move |all: &mut Credentials| {
-        let deletions = (asked.deletions.iter()).map(|it| (&it.name, (it.mechanism, None)));
-        let upsertions = (asked.upsertions.iter()).map(|it| (&it.name, (it.mechanism, Some(it))));
+        let deletions = (body.deletions.iter()).map(|it| (&it.name, (it.mechanism, None)));
+        let upsertions = (body.upsertions.iter()).map(|it| (&it.name, (it.mechanism, Some(it))));
         let mut by_user: BTreeMap<&str, Vec<Change<'_>>> = BTreeMap::new();
         for (user, change) in deletions.chain(upsertions) {
             by_user.entry(user).or_default().push(change);
@@ -97,12 +97,12 @@ pub(crate) fn alter(
         ApiResponse::AlterUserScramCredentials(Box::new(response.with_results(results.collect())))
     };
     Staged::Later(Box::pin(async move {
-        unless_written(&request, node.change_credentials(edit).await)
+        or_storage_error(&request, node.change_credentials(edit).await)
     }))
 }
 
 /// Applies all changes of a user, or none.
-fn apply(all: &mut Credentials, user: &str, changes: &[Change<'_>]) -> Result<(), Refusal> {
+fn apply(all: &mut Credentials, user: &str, changes: &[Change<'_>]) -> Result<(), Rejection> {
     if user.is_empty() || user.len() > LEN_MAX {
         let why = "A user name must have 1 to 1024 bytes.";
         return Err((ResponseError::UnacceptableCredential, why));
@@ -117,7 +117,7 @@ fn apply(all: &mut Credentials, user: &str, changes: &[Change<'_>]) -> Result<()
         let new = upsertion.map(|it| credential(scram, it)).transpose()?;
         let old = Credential::find(all, user, scram.name()).cloned();
         if planned.insert(scram, (old, new)).is_some() {
-            return Err(TWICE);
+            return Err(DUPLICATE);
         }
     }
     if planned.values().any(|it| matches!(it, (None, None))) {
@@ -132,7 +132,7 @@ fn apply(all: &mut Credentials, user: &str, changes: &[Change<'_>]) -> Result<()
     Ok(())
 }
 
-fn credential(scram: Scram, it: &ScramCredentialUpsertion) -> Result<Credential, Refusal> {
+fn credential(scram: Scram, it: &ScramCredentialUpsertion) -> Result<Credential, Rejection> {
     let unacceptable = |why| Err((ResponseError::UnacceptableCredential, why));
     let mut credential = Credential::blank(&it.name, scram.name());
     credential.iterations = it.iterations.cast_unsigned();

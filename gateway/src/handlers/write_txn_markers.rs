@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinator::machine::txn::TopicPartitions;
-use coordinator::service::txns::Undecided;
+use coordinator::service::txns::PendingMarkerReport;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use kafka_protocol::messages::write_txn_markers_response::{
@@ -34,13 +34,13 @@ use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 type Queued = Result<Ticket, ResponseError>;
 
 /// The partitions with a pending coordinator marker, by producer.
-type Open = BTreeMap<ProducerId, TopicPartitions>;
+type PendingMarkers = BTreeMap<ProducerId, TopicPartitions>;
 
 /// The results for one topic's partitions.
-type OfTopic = (TopicName, Vec<(i32, Queued)>);
+type TopicResults = (TopicName, Vec<(i32, Queued)>);
 
 /// The results for the whole request, by producer.
-type Ordered = Vec<(kafka_protocol::messages::ProducerId, Vec<OfTopic>)>;
+type ProducerResults = Vec<(kafka_protocol::messages::ProducerId, Vec<TopicResults>)>;
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -50,44 +50,47 @@ pub(crate) fn handle(
     let allowed = txn_request::is_from_cluster(broker, context);
     let broker = Arc::clone(broker);
     Staged::Later(Box::pin(async move {
-        let known = if allowed {
-            look(&broker, &request).await
+        let pending = if allowed {
+            query_pending_markers(&broker, &request).await
         } else {
             Err(ResponseError::ClusterAuthorizationFailed)
         };
-        answer(order(&broker, &request, &known)).await
+        build_response(queue_markers(&broker, &request, &pending)).await
     }))
 }
 
 /// Queries the coordinators for the producers' pending markers, once for the whole request.
-async fn look(broker: &Broker, request: &WriteTxnMarkersRequest) -> Result<Open, ResponseError> {
+async fn query_pending_markers(
+    broker: &Broker,
+    request: &WriteTxnMarkersRequest,
+) -> Result<PendingMarkers, ResponseError> {
     let producers = request.markers.iter();
     let producers: BTreeSet<_> = producers
         .map(|marker| ProducerId(marker.producer_id.0))
         .collect();
     let found = broker.coordinators().undecided(&producers).await;
-    let mut found = found.map_err(error_code::undecided)?;
+    let mut found = found.map_err(error_code::pending_markers)?;
     // Recheck the local coordinator. There is no await between here and queueing, so the marker of
     // any later local decision is queued after this request's.
     found.ids.retain(|id| broker.txns().coordinates(id));
-    let here = broker.txns().undecided_of(&found.ids, &producers);
-    let again = Undecided {
-        partitions: here.map_err(error_code::undecided)?,
-        ..Undecided::default()
+    let local = broker.txns().undecided_of(&found.ids, &producers);
+    let rechecked = PendingMarkerReport {
+        partitions: local.map_err(error_code::pending_markers)?,
+        ..PendingMarkerReport::default()
     };
-    Ok(found.and(again).partitions)
+    Ok(found.and(rechecked).partitions)
 }
 
 /// Queues every marker that passes the checks.
-fn order(
+fn queue_markers(
     broker: &Broker,
     request: &WriteTxnMarkersRequest,
-    known: &Result<Open, ResponseError>,
-) -> Ordered {
+    pending: &Result<PendingMarkers, ResponseError>,
+) -> ProducerResults {
     let one = |marker: &WritableTxnMarker| {
         let topics = marker.topics.iter().map(|topic| {
             let queue = |partition: &i32| {
-                let queued = queue(broker, marker, known, &topic.name, *partition);
+                let queued = queue(broker, marker, pending, &topic.name, *partition);
                 (*partition, queued)
             };
             let partitions = topic.partition_indexes.iter().map(queue);
@@ -101,44 +104,44 @@ fn order(
 /// Checks one marker, and queues it after the partition's pending writes.
 fn queue(
     broker: &Broker,
-    asked: &WritableTxnMarker,
-    known: &Result<Open, ResponseError>,
+    marker: &WritableTxnMarker,
+    pending: &Result<PendingMarkers, ResponseError>,
     topic: &TopicName,
     partition: i32,
 ) -> Queued {
-    if let Err(ResponseError::ClusterAuthorizationFailed) = known {
+    if let Err(ResponseError::ClusterAuthorizationFailed) = pending {
         return Err(ResponseError::ClusterAuthorizationFailed);
     }
-    let producer_id = ProducerId(asked.producer_id.0);
-    if producer_id.0 < 0 || asked.producer_epoch < 0 {
+    let producer_id = ProducerId(marker.producer_id.0);
+    if producer_id.0 < 0 || marker.producer_epoch < 0 {
         return Err(ResponseError::InvalidRequest);
     }
     let hosted = broker.find_topic(topic).map_err(error_code::no_topic)?;
     if hosted.is_mirror {
         return Err(ResponseError::PolicyViolation);
     }
-    let led = hosted
+    let log = hosted
         .partition(partition)
         .ok_or(ResponseError::UnknownTopicOrPartition)?
         .map_err(|error| error_code::unavailable_partition(&error))?;
-    let known = known.as_ref().map_err(|code| *code)?;
-    let of_producer = known.get(&producer_id);
+    let pending = pending.as_ref().map_err(|code| *code)?;
+    let of_producer = pending.get(&producer_id);
     let of_topic = of_producer.and_then(|topics| topics.get(topic.as_str()));
     if of_topic.is_some_and(|partitions| partitions.contains(&partition)) {
         return Err(ResponseError::ConcurrentTransactions);
     }
-    Ok(led.append_marker(Marker {
+    Ok(log.append_marker(Marker {
         producer_id,
-        producer_epoch: ProducerEpoch(asked.producer_epoch),
-        commit: asked.transaction_result,
-        coordinator_epoch: asked.coordinator_epoch,
+        producer_epoch: ProducerEpoch(marker.producer_epoch),
+        commit: marker.transaction_result,
+        coordinator_epoch: marker.coordinator_epoch,
         txn_seq: None,
     }))
 }
 
-async fn answer(ordered: Ordered) -> ApiResponse {
+async fn build_response(results: ProducerResults) -> ApiResponse {
     let mut response = WriteTxnMarkersResponse::default();
-    for (producer_id, topics) in ordered {
+    for (producer_id, topics) in results {
         let mut result = WritableTxnMarkerResult::default().with_producer_id(producer_id);
         for (name, partitions) in topics {
             let mut topic = WritableTxnMarkerTopicResult::default().with_name(name);
@@ -150,10 +153,10 @@ async fn answer(ordered: Ordered) -> ApiResponse {
                         failed.map_or(0, |error| error_code::marker(&error).code())
                     }
                 };
-                let answered = WritableTxnMarkerPartitionResult::default()
+                let partition_result = WritableTxnMarkerPartitionResult::default()
                     .with_partition_index(partition)
                     .with_error_code(code);
-                topic.partitions.push(answered);
+                topic.partitions.push(partition_result);
             }
             result.topics.push(topic);
         }

@@ -89,7 +89,7 @@ mod tests {
     use crate::layers::testing::{raw, silent};
 
     #[tokio::test]
-    async fn the_answer_holds_the_bytes_of_the_request() {
+    async fn request_memory_is_held_until_the_response_is_written() {
         let (mut stack, mut handle) = mock::spawn_layer::<RawRequest, Ordered, _>(AdmitLayer);
         handle.allow(1);
         assert!(stack.poll_ready().is_ready());
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_is_parked_holds_none() {
+    async fn parked_response_holds_no_request_memory() {
         let (mut stack, mut handle) = mock::spawn_layer::<RawRequest, Ordered, _>(AdmitLayer);
         handle.allow(1);
         assert!(stack.poll_ready().is_ready());
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_gives_the_bytes_back() {
+    async fn error_releases_request_memory() {
         let (mut stack, mut handle) = mock::spawn_layer::<RawRequest, Ordered, _>(AdmitLayer);
         handle.allow(1);
         assert!(stack.poll_ready().is_ready());

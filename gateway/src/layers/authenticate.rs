@@ -72,7 +72,7 @@ where
             Admission::Close(reason) => {
                 let principal = session.lock().principal().cloned().unwrap_or_default();
                 let user = principal.strip_prefix("User:").unwrap_or_default();
-                security.failed(connection.peer, ("other", user), reason);
+                security.report_failure(connection.peer, ("other", user), reason);
                 Err(CloseReason::Over)
             }
         }))
@@ -94,7 +94,7 @@ fn exchange(
         }
         _ => return Err(CloseReason::Internal),
     };
-    let answer = if session.has_failed() {
+    let staged = if session.has_failed() {
         let delay = security.clock.sleep(security.config.failure_delay);
         Staged::Parked(Box::pin(async move {
             delay.await;
@@ -104,7 +104,7 @@ fn exchange(
         Staged::Now(response)
     };
     Ok(Ordered::new(
-        answer,
+        staged,
         context.version,
         decoded.correlation_id,
     ))
@@ -115,16 +115,16 @@ fn handshake(
     sasl: &Sasl,
     session: &mut Session,
     context: &RequestContext,
-    wanted: &str,
+    mechanism: &str,
 ) -> ApiResponse {
     let offered = sasl.mechanisms.iter();
     let names = offered.clone().map(|it| StrBytes::from_static_str(it.name));
     let mut response = kp::SaslHandshakeResponse::default().with_mechanisms(names.collect());
     let decoy = security.node.security().decoy.clone();
-    session.begin(offered.copied().find(|it| it.name == wanted), decoy);
+    session.begin(offered.copied().find(|it| it.name == mechanism), decoy);
     if session.has_failed() {
-        let reason = format!("the mechanism {wanted:.30} is not enabled");
-        security.failed(context.connection.peer, ("other", ""), &reason);
+        let reason = format!("the mechanism {mechanism:.30} is not enabled");
+        security.report_failure(context.connection.peer, ("other", ""), &reason);
         response.error_code = ResponseError::UnsupportedSaslMechanism.code();
     }
     ApiResponse::SaslHandshake(Box::new(response))
@@ -152,7 +152,7 @@ fn token(
         }
         Step::Failed(user) => {
             let (peer, reason) = (context.connection.peer, "invalid username or password");
-            security.failed(peer, (mechanism.name, &user), reason);
+            security.report_failure(peer, (mechanism.name, &user), reason);
             response.error_code = ResponseError::SaslAuthenticationFailed.code();
             response.error_message = Some(StrBytes::from_static_str(INVALID));
         }

@@ -58,7 +58,7 @@ impl Future for DispatchFuture {
     type Output = Result<Ordered, CloseReason>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = ready!(self.inner.as_mut().poll(cx));
-        Poll::Ready(Ok(Ordered::new(answer, self.version, self.correlation_id)))
+        let staged = ready!(self.inner.as_mut().poll(cx));
+        Poll::Ready(Ok(Ordered::new(staged, self.version, self.correlation_id)))
     }
 }

@@ -77,7 +77,7 @@ mod tests {
     use crate::protocol::api::{ApiRequest, Staged};
 
     #[tokio::test]
-    async fn a_request_arrives_decoded() {
+    async fn valid_frame_is_decoded() {
         let (mut stack, mut handle) =
             mock::spawn_layer::<DecodedRequest, Ordered, _>(GuardDecodeLayer);
         handle.allow(1);
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_that_are_no_request_are_refused() {
+    async fn malformed_frame_is_rejected() {
         let (mut stack, mut handle) =
             mock::spawn_layer::<DecodedRequest, Ordered, _>(GuardDecodeLayer);
         handle.allow(1);

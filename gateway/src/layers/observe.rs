@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_is_in_flight_until_its_answer() {
+    async fn request_is_in_flight_until_its_response_is_ready() {
         let metrics = Arc::new(Metrics::new(&Sources::none()));
         let layer = ObserveLayer::new(Arc::clone(&metrics), Env::real().clock);
         let (mut stack, mut handle) = mock::spawn_layer::<RawRequest, Ordered, _>(layer);
@@ -176,7 +176,8 @@ mod tests {
         let api = metrics.api(18);
         assert_eq!((api.requests.get(), api.inflight.get()), (1, 1));
         let (_, reply) = handle.next_request().await.unwrap();
-        let response = ApiResponse::ApiVersions(Box::new(api_versions::step_down()));
+        let response =
+            ApiResponse::ApiVersions(Box::new(api_versions::unsupported_version_response()));
         reply.send_response(Ordered::new(Staged::Now(response), 0, 7));
         let ordered = first_stage.await.unwrap();
         assert_eq!((api.inflight.get(), timed(&metrics, "ApiVersions")), (1, 0));
@@ -185,11 +186,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_an_answer_the_watch_stops_at_once() {
+    async fn timer_stops_immediately_if_there_is_no_response() {
         let metrics = Arc::new(Metrics::new(&Sources::none()));
         let layer = ObserveLayer::new(Arc::clone(&metrics), Env::real().clock);
         let (mut stack, mut handle) = mock::spawn_layer::<RawRequest, Ordered, _>(layer);
-        for (done, answer) in [
+        for (done, staged) in [
             (1, silent().answer),
             (2, Staged::Close(CloseReason::Internal)),
         ] {
@@ -197,7 +198,7 @@ mod tests {
             assert!(stack.poll_ready().is_ready());
             let first_stage = stack.call(raw(0, 3));
             let (_, reply) = handle.next_request().await.unwrap();
-            reply.send_response(Ordered::new(answer, 3, 7));
+            reply.send_response(Ordered::new(staged, 3, 7));
             assert!(first_stage.await.unwrap().timing.is_none());
             assert_eq!(
                 (metrics.api(0).inflight.get(), timed(&metrics, "Produce")),

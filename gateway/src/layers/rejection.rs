@@ -6,7 +6,9 @@ use store_adapter::batch::BatchHeader;
 
 use crate::broker::Broker;
 use crate::layers::request::{DecodedRequest, Ordered};
-use crate::protocol::api::{ADD_OF_BROKERS_FROM, ApiRequest, ApiResponse, CloseReason, Staged};
+use crate::protocol::api::{
+    ADD_PARTITIONS_BATCHED_FROM, ApiRequest, ApiResponse, CloseReason, Staged,
+};
 use crate::protocol::wire::fetch::{FetchPartitionReply, FetchReply, FetchTopicReply};
 
 /// The APIs that [`reject`] responds to.
@@ -77,18 +79,18 @@ pub(super) fn reject(
         ApiRequest::FindCoordinator(_) => response!(FindCoordinator, |it| {
             (it.error_code, it.node_id, it.port) = (code, (-1).into(), -1);
         }),
-        ApiRequest::AddPartitionsToTxn(_) if version >= ADD_OF_BROKERS_FROM => {
+        ApiRequest::AddPartitionsToTxn(_) if version >= ADD_PARTITIONS_BATCHED_FROM => {
             response!(AddPartitionsToTxn, |it| it.error_code = code)
         }
         ApiRequest::AddPartitionsToTxn(it) => {
             response!(
                 AddPartitionsToTxn,
-                |body| for asked in &it.v3_and_below_topics {
+                |body| for requested in &it.v3_and_below_topics {
                     let topic = body
                         .results_by_topic_v3_and_below
                         .push_mut(Default::default());
-                    topic.name = asked.name.clone();
-                    for index in &asked.partitions {
+                    topic.name = requested.name.clone();
+                    for index in &requested.partitions {
                         let result = topic.results_by_partition.push_mut(Default::default());
                         (result.partition_index, result.partition_error_code) = (*index, code);
                     }
@@ -121,12 +123,12 @@ pub(super) fn reject(
 
 #[allow(clippy::default_trait_access, reason = "the types have long paths")]
 fn produce(broker: &Broker, request: &kp::ProduceRequest, error: ResponseError) -> ApiResponse {
-    response!(Produce, |body| for asked in &request.topic_data {
-        let hosted = broker.topic_by_name(&asked.name);
-        let hosted = hosted.or_else(|| broker.topic_by_id(asked.topic_id));
+    response!(Produce, |body| for requested in &request.topic_data {
+        let hosted = broker.topic_by_name(&requested.name);
+        let hosted = hosted.or_else(|| broker.topic_by_id(requested.topic_id));
         let topic = body.responses.push_mut(Default::default());
-        (topic.name, topic.topic_id) = (asked.name.clone(), asked.topic_id);
-        for data in &asked.partition_data {
+        (topic.name, topic.topic_id) = (requested.name.clone(), requested.topic_id);
+        for data in &requested.partition_data {
             let result = topic.partition_responses.push_mut(Default::default());
             (result.index, result.error_code, result.base_offset) = (data.index, error.code(), -1);
             let partition = hosted.as_ref().and_then(|it| it.any_partition(data.index));
@@ -170,14 +172,14 @@ fn offset_fetch(request: &kp::OffsetFetchRequest, version: i16, code: i16) -> Ap
     if (2..8).contains(&version) {
         body.error_code = code;
     }
-    for asked in &request.groups {
+    for requested in &request.groups {
         let group = body.groups.push_mut(Default::default());
-        (group.group_id, group.error_code) = (asked.group_id.clone(), code);
+        (group.group_id, group.error_code) = (requested.group_id.clone(), code);
     }
-    for asked in request.topics.iter().flatten().filter(|_| version < 2) {
+    for requested in request.topics.iter().flatten().filter(|_| version < 2) {
         let topic = body.topics.push_mut(Default::default());
-        topic.name = asked.name.clone();
-        for index in &asked.partition_indexes {
+        topic.name = requested.name.clone();
+        for index in &requested.partition_indexes {
             let result = topic.partitions.push_mut(Default::default());
             (result.partition_index, result.error_code) = (*index, code);
             result.committed_offset = -1;

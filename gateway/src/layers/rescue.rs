@@ -115,9 +115,9 @@ fn reason(error: BoxError) -> CloseReason {
 /// # Errors
 /// [`CloseReason::Internal`] after a panic, which closes the connection.
 pub async fn second_stage(
-    answer: &mut BoxFuture<'static, ApiResponse>,
+    response: &mut BoxFuture<'static, ApiResponse>,
 ) -> Result<ApiResponse, CloseReason> {
-    AssertUnwindSafe(answer)
+    AssertUnwindSafe(response)
         .catch_unwind()
         .await
         .map_err(|_| CloseReason::Internal)
@@ -132,7 +132,7 @@ mod tests {
     use crate::layers::testing::raw;
 
     #[tokio::test]
-    async fn errors_become_closed_connections() {
+    async fn errors_close_the_connection() {
         let (mut stack, mut handle) = mock::spawn_layer::<RawRequest, Ordered, _>(RescueLayer);
         for (error, expected) in [
             (
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn panics_of_both_stages_become_closed_connections() {
+    async fn panic_in_either_stage_closes_the_connection() {
         type Never = std::future::Ready<Result<Ordered, BoxError>>;
         let in_call = service_fn(|_: RawRequest| -> Never { panic!("in call") });
         let outcome = RescueLayer.layer(in_call).oneshot(raw(3, 1)).await.unwrap();

@@ -70,15 +70,17 @@ impl<S> VersionGate<S> {
     }
 
     /// `None` lets the request through.
-    fn refusal(&self, request: &RawRequest) -> Option<Result<Ordered, CloseReason>> {
+    fn rejection(&self, request: &RawRequest) -> Option<Result<Ordered, CloseReason>> {
         let (key, version) = (request.key, request.version);
         match self.served(key) {
             None => Some(Err(CloseReason::UnsupportedKey(key))),
             Some(versions) if versions.contains(&version) => None,
             Some(_) if key == API_VERSIONS => {
-                let response = ApiResponse::ApiVersions(Box::new(api_versions::step_down()));
-                let answer = Staged::Now(response);
-                Some(Ok(Ordered::new(answer, 0, request.correlation_id)))
+                let response = ApiResponse::ApiVersions(Box::new(
+                    api_versions::unsupported_version_response(),
+                ));
+                let staged = Staged::Now(response);
+                Some(Ok(Ordered::new(staged, 0, request.correlation_id)))
             }
             Some(_) => Some(Err(CloseReason::UnsupportedVersion { key, version })),
         }
@@ -99,7 +101,7 @@ where
     }
 
     fn call(&mut self, request: RawRequest) -> Self::Future {
-        match self.refusal(&request) {
+        match self.rejection(&request) {
             Some(outcome) => Either::Left(ready(outcome.map_err(S::Error::from))),
             None => Either::Right(self.inner.call(request)),
         }
@@ -114,7 +116,7 @@ mod tests {
     use crate::layers::testing::{raw, silent};
 
     #[tokio::test]
-    async fn what_is_offered_passes() {
+    async fn supported_version_is_passed_on() {
         let (mut stack, mut handle) =
             mock::spawn_layer::<RawRequest, Ordered, _>(VersionGateLayer::new());
         handle.allow(1);
@@ -127,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_offered_is_closed() {
+    async fn unsupported_key_or_version_closes_the_connection() {
         let (mut stack, mut handle) =
             mock::spawn_layer::<RawRequest, Ordered, _>(VersionGateLayer::new());
         handle.allow(1);
@@ -150,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn unknown_api_versions_steps_down() {
+    async fn unsupported_api_versions_request_gets_a_v0_error_response() {
         let (mut stack, mut handle) =
             mock::spawn_layer::<RawRequest, Ordered, _>(VersionGateLayer::new());
         handle.allow(1);

@@ -24,7 +24,7 @@ pub struct Compactions {
     before: Counter,
     after: Counter,
     uncleanable: Gauge,
-    last_look: Gauge<f64, AtomicU64>,
+    last_pass: Gauge<f64, AtomicU64>,
 }
 
 impl Compactions {
@@ -37,9 +37,14 @@ impl Compactions {
     }
 
     /// Records a pass over all partitions: its duration, and how many could not be compacted.
-    pub fn looked(&self, took: Duration, uncleanable: i64) {
-        self.last_look.set(took.as_secs_f64());
+    pub fn record_pass(&self, took: Duration, uncleanable: i64) {
+        self.last_pass.set(took.as_secs_f64());
         self.uncleanable.set(uncleanable);
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn looked(&self, took: Duration, uncleanable: i64) {
+        self.record_pass(took, uncleanable)
     }
 
     pub(super) fn register(&self, r: &mut Registry) {
@@ -47,8 +52,8 @@ impl Compactions {
         let uncleanable = self.uncleanable.clone();
         r.register("compaction_uncleanable_partitions", help, uncleanable);
         let help = "Duration of the last compaction pass over all partitions";
-        let last_look = self.last_look.clone();
-        r.register_with_unit("compaction_last_look", help, Unit::Seconds, last_look);
+        let last_pass = self.last_pass.clone();
+        r.register_with_unit("compaction_last_look", help, Unit::Seconds, last_pass);
         let help = "Partition compactions completed";
         r.register("compactions", help, self.passes.clone());
         let rows = [

@@ -64,7 +64,7 @@ impl HistoryMetrics {
 pub(super) struct JournalMetrics {
     source: Arc<JournalCounters>,
     syncs: Counter,
-    rounds: Counter,
+    group_commits: Counter,
     bytes: Counter,
     read_bytes: Counter,
     failed_reads: Counter,
@@ -117,7 +117,7 @@ impl JournalMetrics {
         Some(Self {
             source: Arc::clone(source?),
             syncs: counter(r, "journal_syncs", "Journal file fsyncs", None),
-            rounds: counter(r, "journal_commits", "Journal group commits", None),
+            group_commits: counter(r, "journal_commits", "Journal group commits", None),
             bytes: counter(r, "journal_written", written, bytes.clone()),
             read_bytes: counter(r, "journal_read", read, bytes),
             failed_reads: counter(r, "journal_reads_failed", failed, None),
@@ -126,7 +126,7 @@ impl JournalMetrics {
 
     pub(super) fn refresh(&self) {
         copy(&self.source.syncs, &self.syncs);
-        copy(&self.source.rounds, &self.rounds);
+        copy(&self.source.rounds, &self.group_commits);
         copy(&self.source.bytes, &self.bytes);
         copy(&self.source.read_bytes, &self.read_bytes);
         copy(&self.source.failed_reads, &self.failed_reads);

@@ -20,11 +20,16 @@ impl LogLimit {
     /// logs a notice instead.
     pub fn allows(&self, now: Duration) -> bool {
         let what = "many connections were closed because of invalid requests";
-        self.within(now, LINES, (what, "connections_aborted"))
+        self.allows_up_to(now, LINES, (what, "connections_aborted"))
     }
 
     /// Like `allows`, for `max` lines per window. The notice names `what` and the metric `counter`.
-    pub(crate) fn within(&self, now: Duration, max: u64, (what, counter): (&str, &str)) -> bool {
+    pub(crate) fn allows_up_to(
+        &self,
+        now: Duration,
+        max: u64,
+        (what, counter): (&str, &str),
+    ) -> bool {
         let window = now.as_secs() / WINDOW.as_secs();
         if self.window.swap(window, Ordering::Relaxed) != window {
             self.lines.store(0, Ordering::Relaxed);

@@ -38,6 +38,10 @@ pub use compaction::{Compacted, Compactions};
 pub use history::HistoryCounters;
 pub(crate) use txns::TxnMetrics;
 
+// Released names.
+#[doc(hidden)]
+pub use self::StoreFailures as StoreRefusals;
+
 type Label = (&'static str, &'static str);
 type ErrorLabels = [(&'static str, String); 2];
 
@@ -160,11 +164,11 @@ impl ProduceClassified {
 
 /// Counts failed store operations by cause.
 #[derive(Debug, Default)]
-pub struct StoreRefusals {
+pub struct StoreFailures {
     family: Family<[Label; 1], Counter>,
 }
 
-impl StoreRefusals {
+impl StoreFailures {
     /// Counts one failure.
     pub fn count(&self, error: &StoreError) {
         let cause = match error {
@@ -194,7 +198,7 @@ pub struct Sources {
     /// Produced batches, by check result.
     pub produce_classified: Arc<ProduceClassified>,
     /// Failed store operations of the partitions.
-    pub store_refusals: Arc<StoreRefusals>,
+    pub store_refusals: Arc<StoreFailures>,
     /// Compaction counters.
     pub compactions: Arc<Compactions>,
     /// Journal counters; `None` for a store without a journal.
@@ -235,11 +239,11 @@ impl Metrics {
         register_info(&mut registry, sources);
         let classified = sources.produce_classified.family.clone();
         registry.register("produce_classified", "Batches by check result", classified);
-        let refusals = sources.store_refusals.family.clone();
+        let failures = sources.store_refusals.family.clone();
         registry.register(
             "store_refusals",
             "Store operations that failed, by cause",
-            refusals,
+            failures,
         );
         let r = &mut registry;
         Self {
@@ -411,7 +415,7 @@ mod tests {
     use crate::partition::Compacted;
 
     #[test]
-    fn the_text_holds_true_numbers() {
+    fn encoded_text_has_the_recorded_values() {
         let sources = Sources {
             store: "sled",
             journal: Some(Arc::default()),

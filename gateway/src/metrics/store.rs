@@ -8,7 +8,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
-use store_adapter::store::{LogStore, Tally};
+use store_adapter::store::{LogStore, RequestTotals};
 
 #[derive(Debug)]
 pub(super) struct StoreRequests(pub(super) Arc<dyn LogStore>);
@@ -35,9 +35,9 @@ impl Collector for StoreRequests {
 
 fn family<N: EncodeCounterValue>(
     encoder: &mut DescriptorEncoder<'_>,
-    totals: &BTreeMap<&str, Tally>,
+    totals: &BTreeMap<&str, RequestTotals>,
     (name, help): (&str, &str),
-    value: fn(&Tally) -> N,
+    value: fn(&RequestTotals) -> N,
 ) -> fmt::Result {
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
     for (operation, tally) in totals {

@@ -26,8 +26,12 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
 use crate::protocol::admitted::Admitted;
-use crate::protocol::request_budget::{self, Admission, Parts, Shares};
+use crate::protocol::request_budget::{self, Admission, PoolSet, Shares};
 use crate::protocol::wire::header::{self, PEEK_LEN, Peek};
+
+// Released names.
+#[doc(hidden)]
+pub use self::ReadProgress as Pace;
 
 /// Minimum read buffer size. Such a buffer counts against the budget only once its first frame is
 /// complete.
@@ -36,7 +40,7 @@ pub(crate) const READ_MIN: usize = 4 * 1024;
 const READ_AHEAD_MAX: usize = 256 * 1024;
 /// Maximum initial capacity of the buffer for a frame that the budget covers only in part. Capacity
 /// that has not been written to uses no physical memory.
-const WHOLE_MAX: usize = 4 * 1024 * 1024;
+const INITIAL_CAPACITY_MAX: usize = 4 * 1024 * 1024;
 const LENGTH_LEN: usize = 4;
 /// Bytes of a frame that must arrive per [`PROGRESS_TIME`] while others wait for its memory.
 const PROGRESS: usize = 64 * 1024;
@@ -45,7 +49,7 @@ const PROGRESS_TIME: Duration = Duration::from_secs(5);
 /// Clients abandon a request after 30 s by default (`request.timeout.ms`).
 const FRAME_TIME: Duration = Duration::from_secs(30);
 /// Frame bytes that extend [`FRAME_TIME`] by one second.
-const SECOND: usize = 1 << 20;
+const BYTES_PER_EXTRA_SECOND: usize = 1 << 20;
 
 /// Why reading a frame failed.
 #[derive(Debug, thiserror::Error)]
@@ -72,37 +76,42 @@ pub enum FrameError {
 /// Progress of the frame being received, for the sweeper. Times are monotonic milliseconds, and 0
 /// means unset.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct ReadProgress {
     /// The budget pools in which the frame has a reservation.
     parts: AtomicU8,
     /// The frame's deadline. 0 unless an incomplete frame has a reservation.
-    until: AtomicU64,
+    deadline_ms: AtomicU64,
     /// When the frame last advanced by [`PROGRESS`] bytes. 0 while it waits for the budget.
-    moved: AtomicU64,
+    advanced_ms: AtomicU64,
     /// When the connection last received any bytes.
-    came: AtomicU64,
+    received_ms: AtomicU64,
 }
 
-impl Pace {
+impl ReadProgress {
     /// Whether the frame holds memory in a contended pool and has stalled or missed its deadline.
-    pub fn is_slow(&self, now: Duration, wanted: Parts) -> bool {
-        if !wanted.meets(Parts::from_bits(self.parts.load(Ordering::Relaxed))) {
+    pub fn is_slow(&self, now: Duration, contended: PoolSet) -> bool {
+        if !contended.meets(PoolSet::from_bits(self.parts.load(Ordering::Relaxed))) {
             return false;
         }
         let at = |ms: &AtomicU64| Duration::from_millis(ms.load(Ordering::Relaxed));
-        let (until, moved) = (at(&self.until), at(&self.moved));
-        let stands = !moved.is_zero() && now.saturating_sub(moved) >= PROGRESS_TIME;
-        !until.is_zero() && (stands || now >= until)
+        let (deadline, advanced) = (at(&self.deadline_ms), at(&self.advanced_ms));
+        let is_stalled = !advanced.is_zero() && now.saturating_sub(advanced) >= PROGRESS_TIME;
+        !deadline.is_zero() && (is_stalled || now >= deadline)
     }
 
     /// Records that bytes arrived at `now`.
-    pub(crate) fn came(&self, now: Duration) {
-        Self::set(&self.came, Some(now));
+    pub(crate) fn record_received(&self, now: Duration) {
+        Self::set(&self.received_ms, Some(now));
     }
 
     /// When bytes last arrived, in monotonic milliseconds.
+    pub fn last_received_ms(&self) -> u64 {
+        self.received_ms.load(Ordering::Relaxed)
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn came_ms(&self) -> u64 {
-        self.came.load(Ordering::Relaxed)
+        self.last_received_ms()
     }
 
     fn set(at: &AtomicU64, time: Option<Duration>) {
@@ -134,9 +143,9 @@ pub struct FrameReader {
     half: Source,
     buffer: BytesMut,
     /// Maximum length of `buffer`: the reserved bytes, or those that need no reservation.
-    room: usize,
+    limit: usize,
     /// Bytes reserved for the current frame. `shares` holds their permits.
-    counted: usize,
+    reserved: usize,
     shares: Shares,
     /// The buffer's reservation, once a frame has been split from the buffer and shares it.
     shared: Admitted,
@@ -145,9 +154,9 @@ pub struct FrameReader {
     frame_max: usize,
     admission: Arc<Admission>,
     clock: Arc<dyn Clock>,
-    pace: Arc<Pace>,
+    progress: Arc<ReadProgress>,
     /// When progress tracking began for this frame, and the buffer length at the last update.
-    noted: Option<(Duration, usize)>,
+    checkpoint: Option<(Duration, usize)>,
 }
 
 impl FrameReader {
@@ -157,30 +166,31 @@ impl FrameReader {
         frame_max: usize,
         admission: Arc<Admission>,
         clock: Arc<dyn Clock>,
-        pace: Arc<Pace>,
+        progress: Arc<ReadProgress>,
     ) -> Self {
         Self {
             half,
             buffer: BytesMut::new(),
-            room: 0,
-            counted: 0,
+            limit: 0,
+            reserved: 0,
             shares: Shares::new(),
             shared: Admitted::default(),
             expected: 0,
             frame_max,
             admission,
             clock,
-            pace,
-            noted: None,
+            progress,
+            checkpoint: None,
         }
     }
 
     /// Waits for the first bytes of the next frame (true) or the end of the stream (false). Cancel
-    /// safe. If `is_next` is false, the request cannot start yet, so no budget is reserved for it.
+    /// safe. If `is_next_session` is false, the request cannot start yet, so no budget is reserved
+    /// for it.
     ///
     /// # Errors
     /// If the socket failed.
-    pub async fn begun(&mut self, is_next: bool) -> io::Result<bool> {
+    pub async fn wait_for_frame(&mut self, is_next: bool) -> io::Result<bool> {
         if self.buffer.is_empty() {
             let expected = if is_next { self.expected } else { 0 };
             return Ok(self.fill(expected).await? > 0);
@@ -188,35 +198,50 @@ impl FrameReader {
         Ok(true)
     }
 
+    #[doc(hidden)] // Released name.
+    pub async fn begun(&mut self, is_next: bool) -> io::Result<bool> {
+        self.wait_for_frame(is_next).await
+    }
+
     /// Pauses reading while an earlier request finishes. Up to [`READ_MIN`] buffered bytes move to
     /// a small buffer, which releases the reservation. With more, the frame counts as making no
     /// progress, so the sweeper may evict the connection.
-    pub fn stand(&mut self) {
+    pub fn pause(&mut self) {
         if self.buffer.len() > READ_MIN {
-            self.note(0);
-        } else if !self.buffer.is_empty() && self.holds() {
+            self.track_progress(0);
+        } else if !self.buffer.is_empty() && self.has_reservation() {
             let mut own = BytesMut::with_capacity(READ_MIN);
             own.extend_from_slice(&self.buffer);
-            self.let_go();
+            self.release_buffer();
             self.shared = Admitted::default();
             self.buffer = own;
-            self.room = READ_MIN;
+            self.limit = READ_MIN;
         }
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn stand(&mut self) {
+        self.pause()
+    }
+
     /// Whether the buffer has a budget reservation.
-    fn holds(&self) -> bool {
+    fn has_reservation(&self) -> bool {
         !self.shares.is_empty() || self.shared.is_some()
     }
 
     /// Clears the frame's deadline, after a pause or when the frame is complete.
-    pub fn go_on(&mut self) {
-        if self.noted.take().is_some() {
-            Pace::set(&self.pace.until, None);
+    pub fn resume(&mut self) {
+        if self.checkpoint.take().is_some() {
+            ReadProgress::set(&self.progress.deadline_ms, None);
         }
     }
 
-    /// Reads the rest of the frame that [`FrameReader::begun`] detected.
+    #[doc(hidden)] // Released name.
+    pub fn go_on(&mut self) {
+        self.resume()
+    }
+
+    /// Reads the rest of the frame that [`FrameReader::wait_for_frame`] detected.
     ///
     /// # Errors
     /// See [`FrameError`]. The connection must be closed afterwards.
@@ -234,24 +259,24 @@ impl FrameReader {
         }
         let peek = self.peek(len).await?;
         self.read_until(LENGTH_LEN + len).await?;
-        self.go_on();
+        self.resume();
         self.expected = LENGTH_LEN + len;
         if !self.shares.is_empty() {
             self.shared = self.admission.admitted(std::mem::take(&mut self.shares));
-            self.counted = 0;
+            self.reserved = 0;
         } else if !self.shared.is_some() {
             self.shared = self.admission.admit(READ_MIN).await?;
         }
-        Ok(self.cut(peek, len))
+        Ok(self.split_frame(peek, len))
     }
 
-    fn cut(&mut self, peek: Peek, len: usize) -> Frame {
+    fn split_frame(&mut self, peek: Peek, len: usize) -> Frame {
         self.buffer.advance(LENGTH_LEN);
         let bytes = self.buffer.split_to(len).freeze();
-        self.room -= LENGTH_LEN + len;
+        self.limit -= LENGTH_LEN + len;
         let admitted = if self.buffer.is_empty() {
             // Keeping the buffer would pin this request's memory. The next frame gets a new one.
-            self.let_go();
+            self.release_buffer();
             std::mem::take(&mut self.shared)
         } else {
             self.shared.clone()
@@ -282,10 +307,10 @@ impl FrameReader {
     async fn read_until(&mut self, end: usize) -> Result<(), FrameError> {
         while self.buffer.len() < end {
             // Move to a new buffer if this one is full or would pin an earlier frame's memory.
-            if self.buffer.len() >= self.room || self.shared.is_some() {
+            if self.buffer.len() >= self.limit || self.shared.is_some() {
                 self.grow(end).await?;
             }
-            self.note(end);
+            self.track_progress(end);
             if self.fill(self.expected).await? == 0 {
                 return Err(FrameError::Truncated);
             }
@@ -293,23 +318,26 @@ impl FrameReader {
         Ok(())
     }
 
-    /// Updates [`Pace`] for an incomplete frame of `end` bytes, if it has a reservation.
-    fn note(&mut self, end: usize) {
-        if !self.holds() {
+    /// Updates [`ReadProgress`] for an incomplete frame of `end` bytes, if it has a reservation.
+    fn track_progress(&mut self, end: usize) {
+        if !self.has_reservation() {
             return;
         }
-        let parts = request_budget::parts(&self.shares) | self.shared.parts();
-        self.pace.parts.store(parts.bits(), Ordering::Relaxed);
+        let parts = request_budget::pools(&self.shares) | self.shared.pools();
+        self.progress.parts.store(parts.bits(), Ordering::Relaxed);
         let len = self.buffer.len();
-        if self.noted.is_some_and(|(_, noted)| len < noted + PROGRESS) {
+        if self
+            .checkpoint
+            .is_some_and(|(_, noted)| len < noted + PROGRESS)
+        {
             return;
         }
         let now = self.clock.monotonic();
-        let began = self.noted.map_or(now, |(began, _)| began);
-        let more = Duration::from_secs((end / SECOND) as u64);
-        Pace::set(&self.pace.until, Some(began + FRAME_TIME + more));
-        Pace::set(&self.pace.moved, Some(now));
-        self.noted = Some((began, len));
+        let began = self.checkpoint.map_or(now, |(began, _)| began);
+        let more = Duration::from_secs((end / BYTES_PER_EXTRA_SECOND) as u64);
+        ReadProgress::set(&self.progress.deadline_ms, Some(began + FRAME_TIME + more));
+        ReadProgress::set(&self.progress.advanced_ms, Some(now));
+        self.checkpoint = Some((began, len));
     }
 
     /// Reads once, up to the buffer's limit. `expected` sizes the buffer if there is none yet.
@@ -322,15 +350,15 @@ impl FrameReader {
         if let Either::Left(half) = &self.half {
             ready!(half.as_ref().poll_read_ready(cx))?;
         }
-        if self.room == 0 {
+        if self.limit == 0 {
             self.read_ahead(expected);
         }
-        let left = self.room.saturating_sub(self.buffer.len());
+        let left = self.limit.saturating_sub(self.buffer.len());
         let read = pin!(self.half.read_buf(&mut (&mut self.buffer).limit(left))).poll(cx);
         match &read {
             // An idle connection must not hold a buffer or a reservation.
-            Poll::Pending if self.buffer.is_empty() => self.let_go(),
-            Poll::Ready(Ok(1..)) => self.pace.came(self.clock.monotonic()),
+            Poll::Pending if self.buffer.is_empty() => self.release_buffer(),
+            Poll::Ready(Ok(1..)) => self.progress.record_received(self.clock.monotonic()),
             // Many TLS clients close without `close_notify`. The framing detects truncation anyway.
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Poll::Ready(Ok(0));
@@ -344,50 +372,50 @@ impl FrameReader {
     /// free, otherwise [`READ_MIN`]. A frame expected to exceed [`READ_AHEAD_MAX`] also starts
     /// small, because these bytes are copied to its final buffer once its length is known.
     fn read_ahead(&mut self, wanted: usize) {
-        self.room = READ_MIN;
+        self.limit = READ_MIN;
         if (READ_MIN + 1..=READ_AHEAD_MAX).contains(&wanted)
             && let Some(share) = self.admission.budget.try_take(wanted, wanted)
         {
             self.shares.push(share);
-            self.counted = wanted;
-            self.room = wanted;
+            self.reserved = wanted;
+            self.limit = wanted;
         }
-        self.buffer = BytesMut::with_capacity(self.room);
+        self.buffer = BytesMut::with_capacity(self.limit);
     }
 
     /// Drops the buffer and releases `shares`.
-    fn let_go(&mut self) {
+    fn release_buffer(&mut self) {
         self.buffer = BytesMut::new();
         self.shares.clear();
-        self.counted = 0;
-        self.room = 0;
+        self.reserved = 0;
+        self.limit = 0;
     }
 
     /// Reserves budget for all or more of a frame of `end` bytes, and gives it an unshared buffer.
     async fn grow(&mut self, end: usize) -> io::Result<()> {
         let len = self.buffer.len();
-        if end > READ_MIN && self.counted <= len {
+        if end > READ_MIN && self.reserved <= len {
             // Start tracking progress. Waiting for the budget below does not count as a stall.
-            self.note(end);
+            self.track_progress(end);
             let budget = &self.admission.budget;
-            let step = budget.step(end, len, self.expected);
-            let missing = step - self.counted;
+            let step = budget.reservation_size(end, len, self.expected);
+            let missing = step - self.reserved;
             let share = if let Some(share) = budget.try_take(end, missing) {
                 share
             } else {
-                Pace::set(&self.pace.moved, None);
+                ReadProgress::set(&self.progress.advanced_ms, None);
                 let share = budget.take(end, missing).await?;
-                Pace::set(&self.pace.moved, Some(self.clock.monotonic()));
+                ReadProgress::set(&self.progress.advanced_ms, Some(self.clock.monotonic()));
                 share
             };
-            self.counted = if share.whole { end } else { step };
+            self.reserved = if share.covers_frame { end } else { step };
             self.shares.push(share);
         }
         // A fully reserved frame gets its final buffer now, so it is not copied again.
-        let target = if self.counted >= end {
+        let target = if self.reserved >= end {
             end
         } else {
-            end.max(READ_MIN).min(WHOLE_MAX.max(2 * len))
+            end.max(READ_MIN).min(INITIAL_CAPACITY_MAX.max(2 * len))
         };
         if self.shared.is_some() || self.buffer.capacity() < target {
             let mut larger = BytesMut::with_capacity(target);
@@ -395,10 +423,10 @@ impl FrameReader {
             self.buffer = larger;
             self.shared = Admitted::default();
         }
-        self.room = if self.counted == 0 {
+        self.limit = if self.reserved == 0 {
             READ_MIN
         } else {
-            self.counted.min(target)
+            self.reserved.min(target)
         };
         Ok(())
     }
@@ -414,19 +442,22 @@ mod tests {
     use crate::protocol::request_budget::ByteBudget;
 
     #[tokio::test]
-    async fn every_byte_that_comes_is_noted() {
+    async fn partial_frame_updates_the_last_received_time() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut client = TcpStream::connect(address).await.unwrap();
         let (half, _write) = listener.accept().await.unwrap().0.into_split();
         let admission = Admission::new(ByteBudget::new(1 << 20));
-        let (clock, pace) = (Env::real().clock, Arc::new(Pace::default()));
+        let (clock, progress) = (Env::real().clock, Arc::new(ReadProgress::default()));
         let half = Either::Left(half);
-        let mut frames = FrameReader::new(half, 1 << 20, admission, clock, Arc::clone(&pace));
-        assert_eq!(pace.came_ms(), 0);
+        let mut frames = FrameReader::new(half, 1 << 20, admission, clock, Arc::clone(&progress));
+        assert_eq!(progress.last_received_ms(), 0);
         client.write_all(&[0]).await.unwrap();
-        assert!(frames.begun(true).await.unwrap());
-        assert!(pace.came_ms() > 0);
-        assert!(!pace.is_slow(Duration::MAX, Parts::ALL), "it holds nothing");
+        assert!(frames.wait_for_frame(true).await.unwrap());
+        assert!(progress.last_received_ms() > 0);
+        assert!(
+            !progress.is_slow(Duration::MAX, PoolSet::ALL),
+            "it holds nothing"
+        );
     }
 }

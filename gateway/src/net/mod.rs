@@ -1,8 +1,8 @@
 //! Sockets. Code that accepts connections, reads frames, and keeps requests and responses in order
 //! belongs here. It passes each frame to the stack without decoding its body.
 
+mod authenticator;
 pub mod connection;
-mod entrance;
 pub mod frame;
 pub mod order;
 pub(crate) mod peer;

@@ -12,7 +12,11 @@
 use kafka_protocol::messages::ApiKey;
 use tokio::sync::watch;
 
-use crate::protocol::api::ADD_OF_BROKERS_FROM;
+use crate::protocol::api::ADD_PARTITIONS_BATCHED_FROM;
+
+// Released names.
+#[doc(hidden)]
+pub use self::Pipeline as Line;
 
 /// Whether requests of this API and version may overlap. All others are exclusive.
 pub fn overlaps(key: i16, version: i16) -> bool {
@@ -26,38 +30,38 @@ pub fn overlaps(key: i16, version: i16) -> bool {
             | ApiKey::EndTxn
             | ApiKey::TxnOffsetCommit,
         ) => true,
-        Ok(ApiKey::AddPartitionsToTxn) => version < ADD_OF_BROKERS_FROM,
+        Ok(ApiKey::AddPartitionsToTxn) => version < ADD_PARTITIONS_BATCHED_FROM,
         _ => false,
     }
 }
 
 /// The reader's view of a connection's pipeline: decides when the next request may start.
 #[derive(Debug)]
-pub struct Line {
+pub struct Pipeline {
     /// Number of requests queued for a response so far.
     ordered: u64,
     /// Number of requests that must be settled before an exclusive request starts.
-    before_alone: u64,
+    before_exclusive: u64,
     /// Number of requests that must be settled before any request starts.
     before_any: u64,
     settled: watch::Receiver<u64>,
 }
 
-/// The writer's handle for counting settled requests, which [`Line`] waits on.
+/// The writer's handle for counting settled requests, which [`Pipeline`] waits on.
 #[derive(Debug)]
 pub struct Settled(watch::Sender<u64>);
 
-impl Line {
+impl Pipeline {
     /// Creates the reader's and the writer's end for a new connection.
     pub fn new() -> (Self, Settled) {
         let (sender, settled) = watch::channel(0);
-        let line = Self {
+        let pipeline = Self {
             ordered: 0,
-            before_alone: 0,
+            before_exclusive: 0,
             before_any: 0,
             settled,
         };
-        (line, Settled(sender))
+        (pipeline, Settled(sender))
     }
 
     /// Whether an overlapping request may start: no exclusive request is in flight.
@@ -65,19 +69,20 @@ impl Line {
         *self.settled.borrow() >= self.before_any
     }
 
-    /// Waits until [`Line::is_free`] holds. Returns false if the writer has ended. Cancel safe.
+    /// Waits until [`Pipeline::is_free`] holds. Returns false if the writer has ended. Cancel safe.
     pub async fn free(&mut self) -> bool {
         self.reach(self.before_any).await
     }
 
     /// Whether an exclusive request may start: all earlier responses are ready.
     pub fn is_settled(&self) -> bool {
-        *self.settled.borrow() >= self.before_alone
+        *self.settled.borrow() >= self.before_exclusive
     }
 
-    /// Waits until [`Line::is_settled`] holds. Returns false if the writer has ended. Cancel safe.
+    /// Waits until [`Pipeline::is_settled`] holds. Returns false if the writer has ended. Cancel
+    /// safe.
     pub async fn settled(&mut self) -> bool {
-        self.reach(self.before_alone).await
+        self.reach(self.before_exclusive).await
     }
 
     async fn reach(&mut self, count: u64) -> bool {
@@ -91,7 +96,7 @@ impl Line {
     pub fn add(&mut self, overlaps: bool, later: bool) {
         self.ordered += 1;
         if later {
-            self.before_alone = self.ordered;
+            self.before_exclusive = self.ordered;
             if !overlaps {
                 self.before_any = self.ordered;
             }
@@ -113,30 +118,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_stands_alone_waits_and_is_waited_for() {
-        let (mut line, settled) = Line::new();
-        line.add(true, true);
-        line.add(true, true);
-        assert!(line.is_free(), "they overlap");
-        assert!(!line.is_settled());
+    fn exclusive_request_waits_for_earlier_ones_and_blocks_later_ones() {
+        let (mut pipeline, settled) = Pipeline::new();
+        pipeline.add(true, true);
+        pipeline.add(true, true);
+        assert!(pipeline.is_free(), "they overlap");
+        assert!(!pipeline.is_settled());
         settled.add();
-        assert!(line.settled().now_or_never().is_none());
+        assert!(pipeline.settled().now_or_never().is_none());
         settled.add();
-        assert_eq!(line.settled().now_or_never(), Some(true));
-        line.add(false, true);
-        assert!(line.free().now_or_never().is_none());
+        assert_eq!(pipeline.settled().now_or_never(), Some(true));
+        pipeline.add(false, true);
+        assert!(pipeline.free().now_or_never().is_none());
         settled.add();
-        assert_eq!(line.free().now_or_never(), Some(true));
+        assert_eq!(pipeline.free().now_or_never(), Some(true));
         // A response that is ready immediately blocks no later request.
-        line.add(false, false);
-        assert!(line.is_free() && line.is_settled());
-        line.add(true, true);
+        pipeline.add(false, false);
+        assert!(pipeline.is_free() && pipeline.is_settled());
+        pipeline.add(true, true);
         drop(settled);
-        assert_eq!(line.settled().now_or_never(), Some(false));
+        assert_eq!(pipeline.settled().now_or_never(), Some(false));
     }
 
     #[test]
-    fn kinds_overlap_whose_effects_have_their_place_at_once() {
+    fn only_apis_ordered_in_the_first_stage_overlap() {
         let all = crate::protocol::api::api_table();
         let some = all.iter().filter(|api| overlaps(api.key, 0));
         let names: Vec<_> = some.map(|api| api.name).collect();

@@ -20,8 +20,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub use crate::config::Limits;
+use crate::net::authenticator::Authenticator;
 use crate::net::connection::{self, Activity, Contended, Eviction, Shared, Stream};
-use crate::net::entrance::Entrance;
 use crate::protocol::api::ConnectionContext;
 use crate::protocol::turns::Turns;
 use crate::security::{Security, SessionGuard};
@@ -34,7 +34,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_mins(1);
 /// The drain timeout divided by this is how long a drain waits for a client that is not reading.
-const DRAIN_STALL_PART: u32 = 4;
+const DRAIN_STALL_DIVISOR: u32 = 4;
 
 /// A bound socket.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl Listener {
 
     /// Accepts and closes every connection, so that clients retry instead of hanging. Never
     /// returns.
-    pub(crate) async fn turn_away(&self, clock: &dyn Clock) {
+    pub(crate) async fn reject_all(&self, clock: &dyn Clock) {
         loop {
             self.accept(clock).await;
         }
@@ -103,7 +103,7 @@ struct ServerShared {
     env: Env,
     connection: Shared,
     limits: Limits,
-    entrance: Option<Entrance>,
+    authenticator: Option<Authenticator>,
     open: Mutex<Open>,
     next_id: AtomicU64,
     tasks: TaskTracker,
@@ -144,7 +144,7 @@ impl Server {
             env: env.clone(),
             connection,
             limits,
-            entrance: security.and_then(|it| Entrance::new(it, &*env.runtime)),
+            authenticator: security.and_then(|it| Authenticator::new(it, &*env.runtime)),
             open: Mutex::new(Open::default()),
             next_id: AtomicU64::new(1),
             tasks: TaskTracker::new(),
@@ -173,7 +173,9 @@ impl Server {
     /// A client that reads nothing for a quarter of `limit` is disconnected early.
     pub async fn drain(&self, limit: Duration) -> bool {
         let shared = &self.shared;
-        shared.drain_stall.get_or_init(|| limit / DRAIN_STALL_PART);
+        shared
+            .drain_stall
+            .get_or_init(|| limit / DRAIN_STALL_DIVISOR);
         shared.stop_accepting.cancel();
         shared.connection.drain.cancel();
         shared.tasks.close();
@@ -195,7 +197,7 @@ impl ServerShared {
     }
 
     /// Registers a connection. Returns `None` if the total or per-IP limit is reached.
-    fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<Admitted> {
+    fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<ConnectionPermit> {
         let now = self.env.clock.monotonic();
         let mut open = self.open.lock();
         if open.activities.len() >= self.limits.connections {
@@ -210,7 +212,7 @@ impl ServerShared {
         let activity = Arc::new(Activity::new(now, self.kill.child_token()));
         open.activities.insert(id, Arc::clone(&activity));
         self.connection.metrics.connections.inc();
-        Some(Admitted {
+        Some(ConnectionPermit {
             server: Arc::clone(self),
             id,
             ip,
@@ -220,14 +222,14 @@ impl ServerShared {
 }
 
 /// Counts a connection against the connection limits until dropped.
-struct Admitted {
+struct ConnectionPermit {
     server: Arc<ServerShared>,
     id: u64,
     ip: IpAddr,
     activity: Arc<Activity>,
 }
 
-impl Drop for Admitted {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut open = self.server.open.lock();
         open.activities.remove(&self.id);
@@ -276,7 +278,7 @@ fn open(
     stack: &Stack,
 ) {
     let metrics = &shared.connection.metrics;
-    let Some(admitted) = shared.admit(peer.ip().to_canonical()) else {
+    let Some(permit) = shared.admit(peer.ip().to_canonical()) else {
         metrics.connections_rejected.inc();
         tracing::debug!(%peer, "connection rejected: connection limit reached");
         return;
@@ -286,23 +288,25 @@ fn open(
         tracing::debug!(%peer, %error, "failed to set socket options");
     }
     let context = Arc::new(ConnectionContext {
-        id: admitted.id,
+        id: permit.id,
         peer: Some(peer),
         local: stream.local_addr().ok(),
         listener,
         software: OnceLock::new(),
-        turns: Turns::of(admitted.activity.ending()),
+        turns: Turns::of(permit.activity.close_token()),
     });
     let (server, stack) = (Arc::clone(shared), stack.clone());
-    if !(shared.entrance.as_ref()).is_some_and(|it| it.guards(listener)) {
-        return serve((Stream::Left(stream), None), context, stack, admitted);
+    if !(shared.authenticator.as_ref()).is_some_and(|it| it.is_secured(listener)) {
+        return serve((Stream::Left(stream), None), context, stack, permit);
     }
     shared.spawn("connection-entrance", async move {
         let stop = server.stop_accepting.child_token();
-        if let Some(entrance) = &server.entrance
-            && let Some((stream, session)) = entrance.admit(stream, (&context, &stack), stop).await
+        if let Some(authenticator) = &server.authenticator
+            && let Some((stream, session)) = authenticator
+                .authenticate(stream, (&context, &stack), stop)
+                .await
         {
-            serve((stream, Some(session)), context, stack, admitted);
+            serve((stream, Some(session)), context, stack, permit);
         }
     });
 }
@@ -311,20 +315,20 @@ fn serve(
     (stream, session): (Stream, Option<SessionGuard>),
     context: Arc<ConnectionContext>,
     stack: Stack,
-    admitted: Admitted,
+    permit: ConnectionPermit,
 ) {
-    let (shared, activity) = (Arc::clone(&admitted.server), &admitted.activity);
+    let (shared, activity) = (Arc::clone(&permit.server), &permit.activity);
     let (reader, writer) =
         connection::stream_tasks(stream, context, stack, &shared.connection, activity);
-    let admitted = Arc::new((admitted, session));
-    let place = Arc::clone(&admitted);
+    let permit = Arc::new((permit, session));
+    let reader_permit = Arc::clone(&permit);
     shared.spawn("connection-reader", async move {
         reader.await;
-        drop(place);
+        drop(reader_permit);
     });
     shared.spawn("connection-writer", async move {
         writer.await;
-        drop(admitted);
+        drop(permit);
     });
 }
 
@@ -385,17 +389,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_system_buffers_what_it_is_asked_to() {
+    async fn tune_sets_the_send_buffer_size_and_nodelay() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         let connect = || async { TcpStream::connect(address).await.unwrap() };
         let untouched = SockRef::from(&connect().await).send_buffer_size().unwrap();
         // Linux doubles the requested size.
-        for (asked, had) in [(Some(20_000), 40_000), (None, untouched)] {
+        for (requested, expected) in [(Some(20_000), 40_000), (None, untouched)] {
             let stream = connect().await;
-            tune(&stream, asked).unwrap();
+            tune(&stream, requested).unwrap();
             let socket = SockRef::from(&stream);
-            assert_eq!(socket.send_buffer_size().unwrap(), had);
+            assert_eq!(socket.send_buffer_size().unwrap(), expected);
             assert!(socket.tcp_nodelay().unwrap());
         }
     }

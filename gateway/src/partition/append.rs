@@ -8,9 +8,9 @@ use store_adapter::batch::{Batch, StampedBatch};
 use store_adapter::store::{Append, Op};
 use tokio::sync::oneshot;
 
-use super::inspect::Step;
-use super::lane::{Durable, Entry, Work};
-use super::{AppendError, Opening, Partition, State, Status};
+use super::inspect::TxnWrite;
+use super::lane::{Entry, QueuedBatch, Work};
+use super::{AppendError, Partition, State, Status, TxnStart};
 use crate::protocol::admitted::Admitted;
 
 /// A batch that is durable in the log.
@@ -43,7 +43,7 @@ impl Ticket {
     pub async fn outcome(self) -> Result<Appended, AppendError> {
         match self {
             Self::Ready(outcome) => outcome,
-            Self::Queued(answer) => answer.await.unwrap_or(Err(AppendError::Uncertain)),
+            Self::Queued(sender) => sender.await.unwrap_or(Err(AppendError::Uncertain)),
         }
     }
 }
@@ -53,7 +53,7 @@ impl Partition {
     /// call order. `admitted`, the request's share of the memory budget, is held until the write
     /// completes. The batch may not open a transaction.
     pub fn append(self: &Arc<Self>, batch: &Batch, admitted: Admitted) -> Ticket {
-        self.append_opening(batch, Opening::None, admitted)
+        self.append_opening(batch, TxnStart::None, admitted)
     }
 
     /// Like [`Partition::append`], for a batch that may open a transaction. A sequence number that
@@ -61,7 +61,7 @@ impl Partition {
     pub fn append_opening(
         self: &Arc<Self>,
         batch: &Batch,
-        opening: Opening<'_>,
+        opening: TxnStart<'_>,
         admitted: Admitted,
     ) -> Ticket {
         let ticket = self.produce(batch, opening, admitted);
@@ -72,7 +72,7 @@ impl Partition {
     pub(crate) fn produce(
         self: &Arc<Self>,
         batch: &Batch,
-        opening: Opening<'_>,
+        opening: TxnStart<'_>,
         admitted: Admitted,
     ) -> Result<Ticket, SequenceReused> {
         let append_ms = self.deps.env.clock.wall_ms();
@@ -85,10 +85,10 @@ impl Partition {
         }
         let stamped = batch.stamp(state.next_offset, self.epoch());
         let meta = BatchMeta {
-            implicit_add: matches!(opening, Opening::Verified(guard) if guard.is_implicit()),
+            implicit_add: matches!(opening, TxnStart::Verified(guard) if guard.is_implicit()),
             ..BatchMeta::from_header(stamped.header(), append_ms, None)
         };
-        if let Err(error) = state.may_append() {
+        if let Err(error) = state.check_appendable() {
             // The client will retry, and its later in-flight batches must not overtake this one.
             state.producers.redirect(&meta);
             return Ok(Ticket::Ready(Err(error)));
@@ -102,16 +102,16 @@ impl Partition {
                 return Err(SequenceReused);
             }
         }
-        let goes_on = matches!(
+        let needs_txn_check = matches!(
             verdict,
             Verdict::Accept | Verdict::OutOfOrder | Verdict::InvalidTxnState
         );
         // Kafka checks the transaction after duplicates and the epoch, but before the sequence.
-        if goes_on && let Err(reason) = state.may_open(&meta, opening) {
+        if needs_txn_check && let Err(reason) = state.check_txn_start(&meta, opening) {
             if reason == AppendError::Unverified {
-                state.producers.refuse(&meta);
+                state.producers.record_rejection(&meta);
             }
-            return Ok(self.refuse(reason, admitted));
+            return Ok(self.reject(reason, admitted));
         }
         Ok(match verdict {
             Verdict::Accept => self.queue(&mut state, stamped, meta, admitted),
@@ -120,40 +120,43 @@ impl Partition {
                 self.if_leader(Ticket::Ready(Ok(self.duplicate(of))), admitted)
             }
             Verdict::DuplicateQueued(of) if meta.is_transactional => {
-                let original = self.wait_behind(&state, self.duplicate(of), Admitted::default());
+                let original =
+                    self.wait_for_queued(&state, self.duplicate(of), Admitted::default());
                 self.if_leader(original, admitted)
             }
             Verdict::DuplicateDurable(of) => Ticket::Ready(Ok(self.duplicate(of))),
-            Verdict::DuplicateQueued(of) => self.wait_behind(&state, self.duplicate(of), admitted),
+            Verdict::DuplicateQueued(of) => {
+                self.wait_for_queued(&state, self.duplicate(of), admitted)
+            }
             // librdkafka treats OUT_OF_ORDER_SEQUENCE_NUMBER as fatal after a retriable error.
             Verdict::OutOfOrder if state.producers.follows_redirected(&meta) => {
                 Ticket::Ready(Err(AppendError::NotLeader))
             }
-            Verdict::OutOfOrder => self.refuse(AppendError::OutOfOrderSequence, admitted),
-            Verdict::StaleEpoch => self.refuse(AppendError::StaleEpoch, admitted),
-            Verdict::InvalidTxnState => self.refuse(AppendError::InvalidTxnState, admitted),
+            Verdict::OutOfOrder => self.reject(AppendError::OutOfOrderSequence, admitted),
+            Verdict::StaleEpoch => self.reject(AppendError::StaleEpoch, admitted),
+            Verdict::InvalidTxnState => self.reject(AppendError::InvalidTxnState, admitted),
             Verdict::InvalidRecord => Ticket::Ready(Err(AppendError::InvalidRecord)),
         })
     }
 
     /// Rejects a batch with an error that ends the producer's session. A replaced leader has stale
     /// producer state, so leadership is confirmed first. `admitted` is held until then.
-    pub(super) fn refuse(self: &Arc<Self>, reason: AppendError, admitted: Admitted) -> Ticket {
+    pub(super) fn reject(self: &Arc<Self>, reason: AppendError, admitted: Admitted) -> Ticket {
         self.if_leader(Ticket::Ready(Err(reason)), admitted)
     }
 
     /// The outcome of `ticket`, if the store then confirms that this broker still leads.
     fn if_leader(self: &Arc<Self>, ticket: Ticket, admitted: Admitted) -> Ticket {
-        let (answer, receive) = oneshot::channel();
+        let (sender, receive) = oneshot::channel();
         let partition = self.clone();
         let task = Box::pin(async move {
             let outcome = ticket.outcome().await;
             let store = &partition.deps.store;
-            let led = store.acquire(partition.id, partition.epoch()).await;
-            let outcome = led.map_err(AppendError::from).and(outcome);
+            let acquired = store.acquire(partition.id, partition.epoch()).await;
+            let outcome = acquired.map_err(AppendError::from).and(outcome);
             drop(admitted);
             // The client may have disconnected.
-            answer.send(outcome).unwrap_or_default();
+            sender.send(outcome).unwrap_or_default();
         });
         drop(self.deps.env.runtime.spawn("confirm-leader", task));
         Ticket::Queued(receive)
@@ -186,11 +189,11 @@ impl Partition {
         admitted: Admitted,
     ) -> Ticket {
         let (base_offset, last_offset) = (meta.base_offset, meta.last_offset);
-        let batch = Durable {
+        let batch = QueuedBatch {
             base_offset,
             last_offset,
             bytes: stamped.total_len() as u64,
-            step: Step::of(&meta),
+            txn_write: TxnWrite::of(&meta),
         };
         state.producers.queue(meta);
         state.next_offset = last_offset + 1;
@@ -206,11 +209,11 @@ impl Partition {
             batch,
             _admitted: admitted,
         };
-        self.hand_over(state, work)
+        self.send_to_lane(state, work)
     }
 
     /// Returns a ticket that resolves to `outcome` once all queued batches are durable.
-    pub(super) fn wait_behind(
+    pub(super) fn wait_for_queued(
         self: &Arc<Self>,
         state: &State,
         outcome: Appended,
@@ -220,18 +223,18 @@ impl Partition {
             original: outcome,
             _admitted: admitted,
         };
-        self.hand_over(state, work)
+        self.send_to_lane(state, work)
     }
 
     /// Sends `work` to the shard's task. The caller holds the partition lock, which fixes the
     /// order.
-    fn hand_over(self: &Arc<Self>, state: &State, work: Work) -> Ticket {
-        let (answer, receive) = oneshot::channel();
+    fn send_to_lane(self: &Arc<Self>, state: &State, work: Work) -> Ticket {
+        let (sender, receive) = oneshot::channel();
         let entry = Entry {
             partition: self.clone(),
             generation: state.generation,
             work,
-            answer,
+            reply: sender,
         };
         match self.deps.lane.send(entry) {
             Ok(()) => Ticket::Queued(receive),
@@ -250,7 +253,7 @@ enum Reuse {
 }
 
 impl State {
-    fn reuse(&mut self, meta: &BatchMeta, verdict: Verdict, opening: Opening<'_>) -> Reuse {
+    fn reuse(&mut self, meta: &BatchMeta, verdict: Verdict, opening: TxnStart<'_>) -> Reuse {
         let producers = &mut self.producers;
         let may_reuse = matches!(verdict, Verdict::DuplicateDurable(_) | Verdict::OutOfOrder);
         if !(may_reuse && producers.reuses_aborted(meta)) {
@@ -262,11 +265,11 @@ impl State {
         }
         let reuse = match opening {
             _ if producers.is_in_txn(meta) => Reuse::Yes,
-            Opening::Verified(guard) if guard.is_denied() => Reuse::No,
-            Opening::Verified(_) => Reuse::Yes,
+            TxnStart::Verified(guard) if guard.is_denied() => Reuse::No,
+            TxnStart::Verified(_) => Reuse::Yes,
             // The abort was applied, or the partition opened, after the request was inspected.
-            Opening::None | Opening::Unverified => {
-                producers.refuse(meta);
+            TxnStart::None | TxnStart::Unverified => {
+                producers.record_rejection(meta);
                 return Reuse::Unknown;
             }
         };
@@ -275,40 +278,40 @@ impl State {
     }
 
     /// Checks that a batch that would open a transaction is allowed to (`INV-T3`).
-    fn may_open(&self, meta: &BatchMeta, opening: Opening<'_>) -> Result<(), AppendError> {
+    fn check_txn_start(&self, meta: &BatchMeta, opening: TxnStart<'_>) -> Result<(), AppendError> {
         if !meta.is_transactional || self.producers.is_in_txn(meta) {
             return Ok(());
         }
         match opening {
-            Opening::Unverified => Ok(()),
-            Opening::Verified(guard)
+            TxnStart::Unverified => Ok(()),
+            TxnStart::Verified(guard)
                 if guard
                     .txn_seq()
                     .is_some_and(|txn_seq| self.producers.has_ended(meta, txn_seq)) =>
             {
                 Err(AppendError::InvalidTxnState)
             }
-            Opening::Verified(guard) if guard.stands(&self.guards) => Ok(()),
-            Opening::Verified(_) => Err(AppendError::InvalidTxnState),
+            TxnStart::Verified(guard) if guard.is_valid(&self.guards) => Ok(()),
+            TxnStart::Verified(_) => Err(AppendError::InvalidTxnState),
             // The transaction was open when the request was inspected, and has ended since.
-            Opening::None => Err(AppendError::Unverified),
+            TxnStart::None => Err(AppendError::Unverified),
         }
     }
 
     /// A promoted mirror takes no write until its imported transactions are aborted: a producer
     /// with the same id would join one of them.
-    pub(super) fn may_append(&self) -> Result<(), AppendError> {
-        self.is_open()?;
+    pub(super) fn check_appendable(&self) -> Result<(), AppendError> {
+        self.check_open()?;
         match self.producers.imported_txns().next() {
             None => Ok(()),
             Some(_) => Err(AppendError::Settling),
         }
     }
 
-    pub(super) fn is_open(&self) -> Result<(), AppendError> {
+    pub(super) fn check_open(&self) -> Result<(), AppendError> {
         match &self.status {
             Status::Open => Ok(()),
-            Status::Settling => Err(AppendError::Settling),
+            Status::Recovering => Err(AppendError::Settling),
             Status::Closed(reason) => Err(reason.clone()),
         }
     }
@@ -342,12 +345,16 @@ mod tests {
         let store = Arc::new(StrictStore::new(Env::real(), StrictConfig::default()));
         store.open_shard(SHARD, instance(1)).await.unwrap();
         store.create(LOG, "t", SHARD).await.unwrap();
-        let led = lead_on(store.clone(), Env::real(), 1, Arc::default()).await;
-        let put = |sequence| led.append(&batch(sequence), Admitted::default()).outcome();
+        let partition = lead_on(store.clone(), Env::real(), 1, Arc::default()).await;
+        let put = |sequence| {
+            partition
+                .append(&batch(sequence), Admitted::default())
+                .outcome()
+        };
         put(0).await.unwrap();
         store.leave_uncertain(false);
         assert_eq!(put(1).await, Err(AppendError::Uncertain));
-        while led.state.lock().is_open().is_err() {
+        while partition.state.lock().check_open().is_err() {
             tokio::task::yield_now().await;
         }
         assert_eq!(put(2).await, Err(AppendError::NotLeader));
@@ -356,17 +363,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_decided_stays_counted() {
+    async fn pending_appends_hold_their_memory_budget() {
         let store = Arc::new(MemoryStore::new());
         store.open_shard(SHARD, instance(1)).await.unwrap();
         store.create(LOG, "t", SHARD).await.unwrap();
-        let led = lead(&store, 1).await;
+        let partition = lead(&store, 1).await;
         let budget = Arc::new(Semaphore::new(3));
         let admitted = || Admitted::from(Arc::clone(&budget).try_acquire_owned().unwrap());
         // No other task runs until the first ticket is awaited.
-        let first = led.append(&batch(0), admitted());
-        let again = led.append(&batch(0), admitted());
-        let gap = led.append(&batch(5), admitted());
+        let first = partition.append(&batch(0), admitted());
+        let again = partition.append(&batch(0), admitted());
+        let gap = partition.append(&batch(5), admitted());
         assert_eq!(budget.available_permits(), 0);
         assert_eq!(first.outcome().await.unwrap().duplicate_of, None);
         assert_eq!(again.outcome().await.unwrap().duplicate_of, Some(0));
@@ -403,7 +410,7 @@ mod tests {
         first.create(LOG, "t", SHARD).await.unwrap();
         let old = lead(&first, 1).await;
         let batch = Batch::assemble(header(0x10, (7, 0, 0)), &[12, 0, 0, 0, 1, 0, 0]);
-        let send = || old.append_opening(&batch, Opening::Unverified, Admitted::default());
+        let send = || old.append_opening(&batch, TxnStart::Unverified, Admitted::default());
         // The second is a retry of a batch that is still queued.
         for ticket in [send(), send()] {
             assert_eq!(ticket.outcome().await.unwrap().base_offset, 0);
@@ -415,7 +422,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_broker_that_was_taken_over_refuses_no_sequence() {
+    async fn replaced_leader_returns_not_leader_for_a_sequence_gap() {
         let first = Arc::new(MemoryStore::new());
         let second = Arc::new(first.another_handle());
         first.open_shard(SHARD, instance(1)).await.unwrap();

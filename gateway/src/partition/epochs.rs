@@ -6,7 +6,7 @@
 use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::store::StoreError;
 
-use super::{ListedOffset, Partition, ReadError, Visible, caught_up};
+use super::{ListedOffset, Partition, ReadError, Visible, lagging_read};
 
 /// The log's largest leader epoch at or below the requested one, and its exclusive end offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl Partition {
         loop {
             let visible = self.visible();
             match self.end_within(epoch, visible).await {
-                Err(StoreError::OutOfRange { .. }) => self.overtaken(visible)?,
+                Err(StoreError::OutOfRange { .. }) => self.check_log_start_moved(visible)?,
                 found => return Ok(found?),
             }
         }
@@ -52,7 +52,7 @@ impl Partition {
             let leader_epoch = if start < end {
                 match self.epoch_at(start, end).await {
                     Err(StoreError::OutOfRange { .. }) => {
-                        self.overtaken(visible)?;
+                        self.check_log_start_moved(visible)?;
                         continue;
                     }
                     found => found.map_or(-1, |(_, _, epoch)| epoch),
@@ -70,8 +70,8 @@ impl Partition {
 
     /// Handles an out-of-range read. Returns `Ok` if a concurrent trim moved the log start offset
     /// since `seen`, in which case the caller retries.
-    fn overtaken(&self, seen: Visible) -> Result<(), ReadError> {
-        self.follow_log_start();
+    fn check_log_start_moved(&self, seen: Visible) -> Result<(), ReadError> {
+        self.refresh_log_start();
         if self.visible().log_start == seen.log_start {
             return Err(ReadError::OffsetOutOfRange);
         }
@@ -94,15 +94,15 @@ impl Partition {
         let (mut low, mut high) = (start, end);
         // An upper bound on the epoch's end. The exact end is unknown once compaction has removed
         // its last batches, and a lower offset would make clients detect a truncation.
-        let mut behind = end;
+        let mut end_offset = end;
         // If no batch has this epoch or a lower one, the epoch ends at the log start offset.
         let mut floor = epoch;
         while low < high {
             let middle = low + (high - low) / 2;
             let (base, last, at) = self.epoch_at(middle, end).await?;
             if at > epoch {
-                behind = base.max(start);
-                high = behind.min(middle);
+                end_offset = base.max(start);
+                high = end_offset.min(middle);
             } else {
                 low = last + 1;
                 // Imported batches belong to no epoch, and clients take -1 for a truncation.
@@ -111,14 +111,14 @@ impl Partition {
         }
         Ok(EpochEnd {
             epoch: floor,
-            end_offset: behind,
+            end_offset,
         })
     }
 
     /// First offset, last offset and leader epoch of the batch that holds `offset`.
     async fn epoch_at(&self, offset: i64, end: i64) -> Result<(i64, i64, i32), StoreError> {
         let store = &*self.deps.store;
-        let batches = caught_up::read(store, self.id, offset, 1, end).await?;
+        let batches = lagging_read::read(store, self.id, offset, 1, end).await?;
         let corrupt = |why: String| StoreError::Corrupt {
             path: format!("offset {offset}"),
             why,
@@ -137,7 +137,7 @@ mod tests {
 
     use store_adapter::batch::Batch;
 
-    use super::super::testing::{NOBODY, created, header, lead};
+    use super::super::testing::{NO_PRODUCER, header, lead, store_with_log};
     use super::*;
     use crate::protocol::admitted::Admitted;
 
@@ -145,7 +145,7 @@ mod tests {
         let header = BatchHeader {
             last_offset_delta: 1,
             records_count: 2,
-            ..header(0, NOBODY)
+            ..header(0, NO_PRODUCER)
         };
         let batch = Batch::assemble(header, &[12, 0, 0, 0, 1, 0, 0, 12, 0, 0, 2, 1, 0, 0]);
         for _ in 0..batches {
@@ -164,50 +164,53 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn r21_epochs_end_where_the_next_one_begins() {
-        let store = created().await;
+    async fn leader_epoch_ends_where_the_next_one_begins() {
+        let store = store_with_log().await;
         append(&lead(&store, 1).await, 10).await;
-        let led = lead(&store, 3).await;
-        assert_eq!(ends(&led, &[3, 2, 1]).await, [(3, 20), (1, 20), (1, 20)]);
-        append(&led, 5).await;
-        let asked = [3, 2, 1, 0, 9, -1];
+        let partition = lead(&store, 3).await;
+        assert_eq!(
+            ends(&partition, &[3, 2, 1]).await,
+            [(3, 20), (1, 20), (1, 20)]
+        );
+        append(&partition, 5).await;
+        let requested = [3, 2, 1, 0, 9, -1];
         let expected = [(3, 30), (1, 20), (1, 20), (0, 0), (-1, -1), (-1, -1)];
-        assert_eq!(ends(&led, &asked).await, expected);
+        assert_eq!(ends(&partition, &requested).await, expected);
         // Trimming does not change the result while the epoch still has records.
-        led.delete_records(15).await.unwrap();
-        assert_eq!(ends(&led, &[2, 0]).await, [(1, 20), (0, 15)]);
+        partition.delete_records(15).await.unwrap();
+        assert_eq!(ends(&partition, &[2, 0]).await, [(1, 20), (0, 15)]);
         append(&lead(&store, 7).await, 1).await;
-        let led = lead(&store, 8).await;
+        let partition = lead(&store, 8).await;
         let expected = [(8, 32), (7, 32), (3, 30), (3, 30), (1, 20)];
-        assert_eq!(ends(&led, &[8, 7, 6, 3, 2]).await, expected);
+        assert_eq!(ends(&partition, &[8, 7, 6, 3, 2]).await, expected);
     }
 
     #[tokio::test]
-    async fn the_first_offset_has_the_epoch_of_what_is_there() {
-        let store = created().await;
-        let earliest = async |led: &Partition| {
-            let listed = led.earliest().await.unwrap();
+    async fn earliest_offset_has_the_leader_epoch_of_its_batch() {
+        let store = store_with_log().await;
+        let earliest = async |partition: &Partition| {
+            let listed = partition.earliest().await.unwrap();
             assert_eq!(listed.timestamp, -1);
             (listed.offset, listed.leader_epoch)
         };
         lead(&store, 1).await;
-        let led = lead(&store, 2).await;
+        let partition = lead(&store, 2).await;
         assert_eq!(
-            earliest(&led).await,
+            earliest(&partition).await,
             (0, 2),
             "of the leader, without records"
         );
-        append(&led, 2).await;
-        let led = lead(&store, 5).await;
-        assert_eq!(earliest(&led).await, (0, 2));
-        append(&led, 2).await;
+        append(&partition, 2).await;
+        let partition = lead(&store, 5).await;
+        assert_eq!(earliest(&partition).await, (0, 2));
+        append(&partition, 2).await;
         for (trimmed, epoch) in [(3, 2), (4, 5), (8, 5)] {
-            led.delete_records(trimmed).await.unwrap();
-            assert_eq!(earliest(&led).await, (trimmed, epoch));
+            partition.delete_records(trimmed).await.unwrap();
+            assert_eq!(earliest(&partition).await, (trimmed, epoch));
         }
-        let led = lead(&store, 6).await;
+        let partition = lead(&store, 6).await;
         assert_eq!(
-            earliest(&led).await,
+            earliest(&partition).await,
             (8, 6),
             "of the leader, without records"
         );

@@ -52,15 +52,20 @@ pub enum AppendError {
 impl AppendError {
     /// Whether storage caused the error, rather than leadership or the batch itself.
     pub fn is_of_storage(&self) -> bool {
-        self.may_pass() || matches!(self, Self::Storage(_))
+        self.is_transient() || matches!(self, Self::Storage(_))
     }
 
     /// Whether this is a transient storage error.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(
             self,
             Self::Full | Self::Offline(_) | Self::Settling | Self::Uncertain
         )
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn may_pass(&self) -> bool {
+        self.is_transient()
     }
 }
 

@@ -13,46 +13,46 @@ use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use super::Partition;
 
-/// The partition's record of a guard. `void` is set when a marker cancels it.
+/// The partition's record of a guard. `canceled` is set when a marker cancels it.
 #[derive(Debug)]
-struct Standing {
+struct GuardState {
     epoch: ProducerEpoch,
     implicit: bool,
-    void: bool,
+    canceled: bool,
 }
 
 /// The guards of one partition: one for each batch that is being verified.
 #[derive(Debug, Default)]
 pub(super) struct Guards {
     next: u64,
-    standing: BTreeMap<(ProducerId, u64), Standing>,
+    active: BTreeMap<(ProducerId, u64), GuardState>,
 }
 
 impl Guards {
     /// Registers a guard and returns its number.
-    fn leave(&mut self, id: ProducerId, standing: Standing) -> u64 {
+    fn register(&mut self, id: ProducerId, guard_state: GuardState) -> u64 {
         self.next += 1;
-        self.standing.insert((id, self.next), standing);
+        self.active.insert((id, self.next), guard_state);
         self.next
     }
 
     /// Cancels the producer's guards because a marker was queued. Under transaction protocol
     /// version 2 (`implicit`), a marker with the guard's own epoch ends the previous transaction,
     /// so that guard stays valid.
-    pub(super) fn marker(&mut self, id: ProducerId, epoch: ProducerEpoch) {
-        for (_, guard) in self.standing.range_mut((id, 0)..=(id, u64::MAX)) {
-            guard.void |= !guard.implicit || guard.epoch != epoch;
+    pub(super) fn cancel_on_marker(&mut self, id: ProducerId, epoch: ProducerEpoch) {
+        for (_, guard) in self.active.range_mut((id, 0)..=(id, u64::MAX)) {
+            guard.canceled |= !guard.implicit || guard.epoch != epoch;
         }
     }
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        self.standing.is_empty()
+        self.active.is_empty()
     }
 
-    fn stands(&self, id: ProducerId, number: u64) -> bool {
-        let guard = self.standing.get(&(id, number));
-        guard.is_some_and(|guard| !guard.void)
+    fn is_valid(&self, id: ProducerId, number: u64) -> bool {
+        let guard = self.active.get(&(id, number));
+        guard.is_some_and(|guard| !guard.canceled)
     }
 }
 
@@ -98,8 +98,8 @@ impl Guard {
     }
 
     /// Whether the guard still allows its batch to open a transaction.
-    pub(super) fn stands(&self, guards: &Guards) -> bool {
-        !self.matches_aborted && guards.stands(self.id, self.number)
+    pub(super) fn is_valid(&self, guards: &Guards) -> bool {
+        !self.matches_aborted && guards.is_valid(self.id, self.number)
     }
 
     /// Whether the partition was added to the transaction for this batch (Produce v12+).
@@ -111,13 +111,13 @@ impl Guard {
 impl Drop for Guard {
     fn drop(&mut self) {
         let mut state = self.partition.state.lock();
-        state.guards.standing.remove(&(self.id, self.number));
+        state.guards.active.remove(&(self.id, self.number));
     }
 }
 
 /// The permission of a transactional batch to open a transaction on the partition.
 #[derive(Debug, Clone, Copy)]
-pub enum Opening<'a> {
+pub enum TxnStart<'a> {
     /// The batch may only continue an open transaction.
     None,
     /// The batch was checked with the coordinator under this guard.
@@ -134,15 +134,15 @@ impl Partition {
         let mut state = self.state.lock();
         // If the partition accepts no appends, the append itself rejects the batch and records
         // that.
-        if state.may_append().is_err() || !state.producers.wants_verification(&meta) {
+        if state.check_appendable().is_err() || !state.producers.wants_verification(&meta) {
             return None;
         }
-        let standing = Standing {
+        let guard_state = GuardState {
             epoch: meta.producer_epoch,
             implicit,
-            void: false,
+            canceled: false,
         };
-        let number = state.guards.leave(meta.producer_id, standing);
+        let number = state.guards.register(meta.producer_id, guard_state);
         let verdict = state.producers.classify(&meta);
         drop(state);
         Some(Guard {
@@ -164,13 +164,18 @@ impl Partition {
 
     /// Records that verification failed with a retriable error, so that the producer's later
     /// in-flight batches cannot overtake the retry.
-    pub fn refuse_first(&self, header: &BatchHeader) {
+    pub fn record_rejection(&self, header: &BatchHeader) {
         let meta = self.first_meta(header, false);
-        self.state.lock().producers.refuse(&meta);
+        self.state.lock().producers.record_rejection(&meta);
     }
 
-    /// Like [`Partition::refuse_first`], for a retriable error that rejects the whole request. The
-    /// resulting sequence gap also gets a retriable error.
+    #[doc(hidden)] // Released name.
+    pub fn refuse_first(&self, header: &BatchHeader) {
+        self.record_rejection(header)
+    }
+
+    /// Like [`Partition::record_rejection`], for a retriable error that rejects the whole request.
+    /// The resulting sequence gap also gets a retriable error.
     pub(crate) fn redirect(&self, header: &BatchHeader) {
         let meta = self.first_meta(header, false);
         self.state.lock().producers.redirect(&meta);

@@ -6,7 +6,7 @@ use store_adapter::batch::{Batch, BatchHeader};
 use store_adapter::control::EndTxnMarker;
 
 use super::open::stored_meta;
-use super::{AppendError, Appended, Partition, State, Ticket, caught_up};
+use super::{AppendError, Appended, Partition, State, Ticket, lagging_read};
 use crate::protocol::admitted::Admitted;
 
 /// Why batches were not imported.
@@ -32,7 +32,7 @@ impl Partition {
         }
         let tickets = {
             let mut state = self.state.lock();
-            state.is_open()?;
+            state.check_open()?;
             let follows = |next: i64, batch: &Batch| {
                 let header = batch.header();
                 let fits = header.base_offset == next && header.last_offset_delta >= 0;
@@ -54,12 +54,12 @@ impl Partition {
             duplicate_of: None,
         };
         // A queued import may still open one.
-        let queued = self.wait_behind(&self.state.lock(), unused, Admitted::default());
+        let queued = self.wait_for_queued(&self.state.lock(), unused, Admitted::default());
         queued.outcome().await?;
         let now_ms = self.deps.env.clock.wall_ms();
         let tickets = {
             let mut state = self.state.lock();
-            state.is_open()?;
+            state.check_open()?;
             let open = state.producers.imported_txns();
             let open: Vec<_> = open.map(|(id, entry)| (id, entry.epoch)).collect();
             let abort = EndTxnMarker {
@@ -88,7 +88,7 @@ impl Partition {
         if visible.log_start == end {
             return Ok(-1);
         }
-        let last = caught_up::read(&*self.deps.store, self.id, end - 1, 1, end).await?;
+        let last = lagging_read::read(&*self.deps.store, self.id, end - 1, 1, end).await?;
         Ok(last.first().map_or(-1, |batch| batch.append_ms))
     }
 

@@ -12,13 +12,13 @@ use super::{Partition, ReadError, State, Visible};
 
 /// A batch or marker of a transaction.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Step {
+pub(super) struct TxnWrite {
     pid: ProducerId,
     at_ms: i64,
     marker: Option<MarkerInfo>,
 }
 
-impl Step {
+impl TxnWrite {
     pub(super) fn of(batch: &BatchMeta) -> Option<Self> {
         batch.is_transactional.then_some(Self {
             pid: batch.producer_id,
@@ -30,12 +30,12 @@ impl Step {
 
 impl State {
     /// Records when a transaction's first batch or its marker was written, once it is durable.
-    pub(super) fn trace(&mut self, step: Step, offset: i64) {
-        let written = (step.at_ms, Some(offset));
-        if let Some(marker) = step.marker {
-            self.traces.end(step.pid, marker.txn_seq, written);
-        } else if first_offset(&self.producers, step.pid) == Some(offset) {
-            self.traces.begin(step.pid, written);
+    pub(super) fn trace(&mut self, write: TxnWrite, offset: i64) {
+        let written = (write.at_ms, Some(offset));
+        if let Some(marker) = write.marker {
+            self.traces.end(write.pid, marker.txn_seq, written);
+        } else if first_offset(&self.producers, write.pid) == Some(offset) {
+            self.traces.begin(write.pid, written);
         }
     }
 }
@@ -46,7 +46,7 @@ fn first_offset(producers: &ProducerStates, pid: ProducerId) -> Option<i64> {
 
 /// The transactional status of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum BatchStatus {
     /// Also for a batch outside any transaction.
     Committed,
     Aborted,
@@ -55,7 +55,7 @@ pub(crate) enum Fate {
     Marker(Option<bool>),
 }
 
-impl Fate {
+impl BatchStatus {
     fn of(batch: &StoredBatch, producers: &ProducerStates, aborted: &[AbortedTxn]) -> Self {
         let (header, offset) = (BatchHeader::read(&batch.bytes), batch.base_offset);
         let pid = match header {
@@ -96,12 +96,12 @@ impl Partition {
     }
 
     /// Reads whole batches of `from..upto` with their status: about `max_bytes`, and at least one.
-    pub(crate) async fn read_fates(
+    pub(crate) async fn read_with_status(
         &self,
         from: i64,
         upto: i64,
         max_bytes: usize,
-    ) -> Result<Vec<(StoredBatch, Fate)>, ReadError> {
+    ) -> Result<Vec<(StoredBatch, BatchStatus)>, ReadError> {
         loop {
             let forgotten = self.state.lock().aborted_forgotten;
             let batches = self.deps.store.read(self.id, from, max_bytes, upto).await?;
@@ -113,11 +113,11 @@ impl Partition {
             }
             if state.aborted_forgotten == forgotten {
                 let aborted = state.producers.aborted(from, end);
-                let with_fate = |batch| {
-                    let fate = Fate::of(&batch, &state.producers, &aborted);
-                    (batch, fate)
+                let with_status = |batch| {
+                    let status = BatchStatus::of(&batch, &state.producers, &aborted);
+                    (batch, status)
                 };
-                return Ok(batches.into_iter().map(with_fate).collect());
+                return Ok(batches.into_iter().map(with_status).collect());
             }
         }
     }

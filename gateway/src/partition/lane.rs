@@ -10,7 +10,7 @@ use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::store::{Commit, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
-use super::inspect::Step;
+use super::inspect::TxnWrite;
 use super::{AppendError, Appended, Partition, Status, Visible};
 use crate::protocol::admitted::Admitted;
 
@@ -20,7 +20,7 @@ pub(super) enum Work {
     /// A queued batch.
     Append {
         commit: Commit,
-        batch: Durable,
+        batch: QueuedBatch,
         /// The request's memory budget, held until the write completes even if the client has left.
         _admitted: Admitted,
     },
@@ -38,7 +38,7 @@ pub(super) struct Entry {
     pub(super) partition: Arc<Partition>,
     pub(super) generation: u64,
     pub(super) work: Work,
-    pub(super) answer: oneshot::Sender<Result<Appended, AppendError>>,
+    pub(super) reply: oneshot::Sender<Result<Appended, AppendError>>,
 }
 
 /// The sending side of a lane. The request memory budget bounds the queue, because every entry
@@ -49,15 +49,15 @@ pub struct Lane {
 }
 
 /// Entries taken per wake-up.
-const TAKE: usize = 256;
+const ENTRIES_PER_WAKE: usize = 256;
 
 impl Lane {
     /// Starts a lane. The join future completes when every partition of the lane is gone.
     pub fn start(env: &Env, name: &str) -> (Self, BoxFuture<'static, ()>) {
         let (entries, mut queue) = mpsc::unbounded_channel();
         let task = Box::pin(async move {
-            let mut taken = Vec::with_capacity(TAKE);
-            while queue.recv_many(&mut taken, TAKE).await > 0 {
+            let mut taken = Vec::with_capacity(ENTRIES_PER_WAKE);
+            while queue.recv_many(&mut taken, ENTRIES_PER_WAKE).await > 0 {
                 for entry in taken.drain(..) {
                     apply(entry).await;
                 }
@@ -76,7 +76,7 @@ async fn apply(entry: Entry) {
         partition,
         generation,
         work,
-        answer,
+        reply,
     } = entry;
     let outcome = match work {
         Work::Append {
@@ -96,16 +96,16 @@ async fn apply(entry: Entry) {
         }
     };
     // The client may have disconnected. The write stays in effect.
-    answer.send(outcome).unwrap_or_default();
+    reply.send(outcome).unwrap_or_default();
 }
 
 /// The details of a batch that update the partition once the batch is durable (`INV-P2`).
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Durable {
+pub(super) struct QueuedBatch {
     pub(super) base_offset: i64,
     pub(super) last_offset: i64,
     pub(super) bytes: u64,
-    pub(super) step: Option<Step>,
+    pub(super) txn_write: Option<TxnWrite>,
 }
 
 impl Partition {
@@ -114,7 +114,7 @@ impl Partition {
         self: &Arc<Self>,
         generation: u64,
         outcome: Result<(), StoreError>,
-        batch: Durable,
+        batch: QueuedBatch,
     ) -> Result<Appended, AppendError> {
         if let Err(error) = &outcome {
             self.deps.refusals.count(error);
@@ -129,14 +129,14 @@ impl Partition {
         if let Err(error) = outcome {
             state.generation += 1;
             state.producers.fail_tail(self.deps.env.clock.wall_ms());
-            state.status = Status::Settling;
+            state.status = Status::Recovering;
             drop(state);
-            self.start_settling();
+            self.start_log_end_recovery();
             return Err(error.into());
         }
         state.producers.commit_through(batch.last_offset);
-        if let Some(step) = batch.step {
-            state.trace(step, batch.base_offset);
+        if let Some(txn_write) = batch.txn_write {
+            state.trace(txn_write, batch.base_offset);
         }
         state.unsaved.add(batch.bytes);
         let high_watermark = batch.last_offset + 1;

@@ -76,40 +76,40 @@ impl Partition {
             txn_seq,
         };
         let batch = record.to_batch(id, epoch, now_ms);
-        if let Err(error) = state.may_append() {
+        if let Err(error) = state.check_appendable() {
             return Ticket::Ready(Err(error));
         }
-        if self.is_of_fenced_session(marker) {
-            return self.refuse(AppendError::StaleEpoch, Admitted::default());
+        if self.is_marker_fenced(marker) {
+            return self.reject(AppendError::StaleEpoch, Admitted::default());
         }
-        match state.producers.judge_marker(id, epoch, &info, now_ms) {
+        match state.producers.validate_marker(id, epoch, &info, now_ms) {
             MarkerVerdict::Append => {
-                state.guards.marker(id, epoch);
+                state.guards.cancel_on_marker(id, epoch);
                 let stamped = batch.stamp(state.next_offset, self.epoch());
                 let meta = BatchMeta::from_header(stamped.header(), now_ms, Some(info));
                 self.queue(state, stamped, meta, Admitted::default())
             }
-            MarkerVerdict::Durable => Ticket::Ready(Ok(self.written_before())),
+            MarkerVerdict::Durable => Ticket::Ready(Ok(self.already_written())),
             MarkerVerdict::Queued => {
-                self.wait_behind(state, self.written_before(), Admitted::default())
+                self.wait_for_queued(state, self.already_written(), Admitted::default())
             }
-            MarkerVerdict::StaleEpoch => self.refuse(AppendError::StaleEpoch, Admitted::default()),
+            MarkerVerdict::StaleEpoch => self.reject(AppendError::StaleEpoch, Admitted::default()),
             MarkerVerdict::CoordinatorFenced => {
-                self.refuse(AppendError::CoordinatorFenced, Admitted::default())
+                self.reject(AppendError::CoordinatorFenced, Admitted::default())
             }
         }
     }
 
     /// Always false unless the simulation plants this fault: a fence must never reject a marker
     /// (`INV-T4`).
-    fn is_of_fenced_session(&self, marker: Marker) -> bool {
+    fn is_marker_fenced(&self, marker: Marker) -> bool {
         let ended = ProducerEpoch(marker.producer_epoch.0.saturating_sub(1));
         let fences = &self.deps.fences;
         planted(Fault::FenceJudgesMarkers) && fences.is_stale(marker.producer_id, ended)
     }
 
     /// The result for a marker that the partition already has.
-    fn written_before(&self) -> Appended {
+    fn already_written(&self) -> Appended {
         Appended {
             base_offset: -1,
             log_start: self.visible().log_start,

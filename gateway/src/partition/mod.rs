@@ -13,27 +13,27 @@
 //! fence table. It takes no other contended lock.
 
 mod append;
-mod caught_up;
+#[cfg(test)]
+mod cleanup_check_tests;
 mod compaction;
 mod epochs;
 mod error;
 mod guard;
 mod import;
 mod inspect;
-mod judge;
+mod lagging_read;
 mod lane;
-#[cfg(test)]
-mod looks_tests;
 mod marker;
+mod offload;
 mod open;
-#[cfg(test)]
-mod overtaken_tests;
 mod read;
 mod retention;
 mod snapshot;
 #[cfg(test)]
 mod testing;
 mod trim;
+#[cfg(test)]
+mod trim_race_tests;
 #[cfg(test)]
 mod txn_tests;
 pub mod validate;
@@ -52,28 +52,39 @@ use store_adapter::store::LogStore;
 use store_adapter::volume::SpaceWatch;
 use tokio::sync::{Notify, Semaphore, watch};
 
-use crate::metrics::{ProduceClassified, StoreRefusals};
-use visible::UNCOUNTED;
+use crate::metrics::{ProduceClassified, StoreFailures};
+use visible::UNKNOWN_SIZE_BYTES;
 
 pub use append::{Appended, Ticket};
 pub use compaction::{
-    Aborted, Compacted, CompactionPass, CompactionRules, LastWritten, Look, NewestOffsets, PassOf,
-    Plan, Planner, Scan, Survivors, WHOLE, compact_together, last_written,
+    AbortedIndex, CleanerFilter, Compacted, CompactionPass, CompactionRules, LastWritten,
+    NewestOffsets, PassLookup, Plan, Planner, PlannerInput, RATIO_ONE, Scan, compact_together,
+    last_written,
 };
 pub use epochs::EpochEnd;
 pub use error::{AppendError, ReadError};
-pub use guard::{Guard, Opening};
+pub use guard::{Guard, TxnStart};
 pub(crate) use import::ImportError;
-pub(crate) use inspect::Fate;
-pub use judge::UNPACKED_ON_WORKER_MAX;
+pub(crate) use inspect::BatchStatus;
 pub use lane::Lane;
 pub use marker::Marker;
-pub use open::Reopening;
+pub use offload::DECOMPRESSED_ON_WORKER_MAX;
+pub use open::Recovery;
 pub use read::{Isolation, ListedOffset, ReadOutcome};
-pub use retention::{Held, Judge, RetentionRules, keeps_all};
+pub use retention::{RetentionInput, RetentionPlanner, RetentionRules, keeps_all};
 pub use snapshot::{PartitionSnapshot, SnapshotFiles, SnapshotPace};
 pub use trim::TrimError;
 pub use visible::Visible;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    AbortedIndex as Aborted, CleanerFilter as Survivors,
+    DECOMPRESSED_ON_WORKER_MAX as UNPACKED_ON_WORKER_MAX,
+    DECOMPRESSION_PERMITS_MIN as UNPACKING_MAX, PassLookup as PassOf, PlannerInput as Look,
+    RATIO_ONE as WHOLE, Recovery as Reopening, RetentionInput as Held, RetentionPlanner as Judge,
+    TxnStart as Opening,
+};
 
 /// Whether the partition accepts appends.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,14 +92,14 @@ enum Status {
     /// Appends are accepted.
     Open,
     /// A write failed, and the log end offset is being read again (`INV-P3`).
-    Settling,
+    Recovering,
     /// Appends fail with this error until the partition is reopened.
     Closed(AppendError),
 }
 
 impl Status {
     /// Whether the partition is closed because of its storage.
-    fn is_of_storage(&self) -> bool {
+    fn is_offline(&self) -> bool {
         matches!(self, Self::Closed(reason) if reason.is_of_storage())
     }
 }
@@ -119,7 +130,7 @@ struct State {
 impl State {
     /// Whether an attempt to open the partition may change its status.
     fn may_be_opened(&self) -> bool {
-        self.taking_over || self.status.is_of_storage()
+        self.taking_over || self.status.is_offline()
     }
 }
 
@@ -141,7 +152,7 @@ pub struct PartitionDeps {
     /// Counts batches by the result of the sequence and epoch checks.
     pub classified: Arc<ProduceClassified>,
     /// Counts store errors.
-    pub refusals: Arc<StoreRefusals>,
+    pub refusals: Arc<StoreFailures>,
     /// Wakes the repair task when a storage error closes a partition.
     pub repair: Arc<Notify>,
     /// Frees reserved space so that deletions can run on a full volume.
@@ -152,7 +163,7 @@ pub struct PartitionDeps {
 
 /// The limit on concurrent large decompressions with up to two cores. With more cores, the limit is
 /// one per core, up to 16.
-pub const UNPACKING_MAX: usize = 2;
+pub const DECOMPRESSION_PERMITS_MIN: usize = 2;
 
 /// A partition that this broker leads.
 #[derive(Debug)]
@@ -168,9 +179,9 @@ pub struct Partition {
     /// Held while a snapshot is written, so that an older one never replaces a newer one.
     snapshotting: tokio::sync::Mutex<()>,
     /// Compaction progress. Never locked together with another lock.
-    cleaned: Mutex<compaction::Cleaned>,
+    cleaned: Mutex<compaction::CleanerState>,
     /// Retention's cached timestamp for the start of the log. Never locked with another lock.
-    oldest: retention::Oldest,
+    oldest: retention::FirstTimestampCache,
 }
 
 impl Partition {
@@ -194,11 +205,19 @@ impl Partition {
         *self.visible.borrow()
     }
 
-    /// Calls `look` on the durable producer state, and returns its result with the offsets at that
-    /// moment. `look` runs under the partition lock, so it must be short.
-    pub fn look<R>(&self, look: impl FnOnce(&ProducerStates) -> R) -> (Visible, R) {
+    /// Calls `with_producers` on the durable producer state, and returns its result with the
+    /// offsets at that moment. `with_producers` runs under the partition lock, so it must be short.
+    pub fn with_producers<R>(
+        &self,
+        with_producers: impl FnOnce(&ProducerStates) -> R,
+    ) -> (Visible, R) {
         let state = self.state.lock();
-        (*self.visible.borrow(), look(&state.producers))
+        (*self.visible.borrow(), with_producers(&state.producers))
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn look<R>(&self, with_producers: impl FnOnce(&ProducerStates) -> R) -> (Visible, R) {
+        self.with_producers(with_producers)
     }
 
     /// Subscribes to changes of [`Partition::visible`].
@@ -217,7 +236,7 @@ impl Partition {
     pub fn unavailable(&self) -> Option<AppendError> {
         match &self.state.lock().status {
             Status::Closed(reason) if reason.is_of_storage() => Some(reason.clone()),
-            Status::Open | Status::Settling | Status::Closed(_) => None,
+            Status::Open | Status::Recovering | Status::Closed(_) => None,
         }
     }
 
@@ -228,10 +247,16 @@ impl Partition {
 
     /// Returns [`AppendError::NotLeader`] if this is only a placeholder for a partition that
     /// another broker leads. A placeholder has never been opened, so it cannot serve reads.
-    pub fn elsewhere(&self) -> Option<AppendError> {
+    pub fn not_leader_error(&self) -> Option<AppendError> {
         let state = self.state.lock();
-        let never = state.generation == 0 && state.status == Status::Closed(AppendError::NotLeader);
-        never.then_some(AppendError::NotLeader)
+        let is_placeholder =
+            state.generation == 0 && state.status == Status::Closed(AppendError::NotLeader);
+        is_placeholder.then_some(AppendError::NotLeader)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn elsewhere(&self) -> Option<AppendError> {
+        self.not_leader_error()
     }
 
     /// Whether appends are rejected until the partition is reopened.

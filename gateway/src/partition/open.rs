@@ -19,18 +19,20 @@ use store_adapter::store::{Bounds, LogStore, StoreError, StoredBatch};
 use tokio::sync::watch;
 
 use super::guard::Guards;
-use super::retention::Oldest;
+use super::retention::FirstTimestampCache;
 use super::snapshot::Unsaved;
-use super::{AppendError, Partition, PartitionDeps, State, Status, UNCOUNTED, Visible, caught_up};
+use super::{
+    AppendError, Partition, PartitionDeps, State, Status, UNKNOWN_SIZE_BYTES, Visible, lagging_read,
+};
 
 /// Bytes read at a time while replaying.
 const REPLAY_BYTES: usize = 1 << 20;
 /// The delay between attempts to find the log end offset after a failed write.
-const SETTLE_RETRY: Duration = Duration::from_millis(50);
+const RECOVERY_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A recovery in progress: the producer state from the snapshot and the batches replayed so far.
 #[derive(Debug)]
-pub struct Reopening {
+pub struct Recovery {
     producers: ProducerStates,
     bounds: Bounds,
     /// The next offset to replay.
@@ -39,7 +41,7 @@ pub struct Reopening {
     replayed: u64,
 }
 
-impl Reopening {
+impl Recovery {
     /// The next offset to replay, or `None` when replay is complete.
     pub fn next(&self) -> Option<i64> {
         (self.next < self.bounds.end).then_some(self.next)
@@ -100,7 +102,7 @@ impl Partition {
             visible: watch::Sender::new(Visible::default()),
             snapshotting: tokio::sync::Mutex::default(),
             cleaned: Mutex::default(),
-            oldest: Oldest::default(),
+            oldest: FirstTimestampCache::default(),
         })
     }
 
@@ -111,7 +113,7 @@ impl Partition {
         let next = Self::unopened(self.id, topic, self.epoch(), self.expiration_ms, deps);
         next.close(AppendError::NotLeader);
         let (mut new, mut old) = (next.state.lock(), self.state.lock());
-        new.producers.remember_refusals(&mut old.producers);
+        new.producers.inherit_rejections(&mut old.producers);
         drop((new, old));
         next
     }
@@ -128,27 +130,27 @@ impl Partition {
     /// producer state from snapshot and log. On failure, the partition stays closed with that
     /// error.
     pub async fn reopen(&self) -> Result<(), StoreError> {
-        let opening = self.begin_opening().await?;
-        self.finish_opening(opening).await
+        let recovery = self.begin_opening().await?;
+        self.finish_opening(recovery).await
     }
 
     /// The first half of [`Partition::reopen`]: acquires the log and loads the snapshot.
-    pub async fn begin_opening(&self) -> Result<Reopening, StoreError> {
-        let begun = self.restored().await;
+    pub async fn begin_opening(&self) -> Result<Recovery, StoreError> {
+        let begun = self.load_snapshot().await;
         begun.inspect_err(|error| self.not_opened(error))
     }
 
     /// The second half of [`Partition::reopen`]: replays the remaining batches and starts serving.
-    pub async fn finish_opening(&self, mut opening: Reopening) -> Result<(), StoreError> {
-        let (from, end) = (opening.next, opening.bounds.end);
+    pub async fn finish_opening(&self, mut recovery: Recovery) -> Result<(), StoreError> {
+        let (from, end) = (recovery.next, recovery.bounds.end);
         let replayed = each_batch(&*self.deps.store, self.id, from, end, |batch| {
-            opening.replay(self.id, batch)
+            recovery.replay(self.id, batch)
         });
         if let Err(error) = replayed.await {
             self.not_opened(&error);
             return Err(error);
         }
-        self.install(opening);
+        self.install(recovery);
         Ok(())
     }
 
@@ -162,13 +164,15 @@ impl Partition {
         }
     }
 
-    async fn restored(&self) -> Result<Reopening, StoreError> {
+    async fn load_snapshot(&self) -> Result<Recovery, StoreError> {
         let (id, store) = (self.id, &*self.deps.store);
         let log = store.acquire(id, self.epoch()).await?;
         let image = match self.deps.snapshots.read(id).await {
-            Some(restored) if covers(store, id, &restored, log.bounds).await? => restored.image,
+            Some(restored) if snapshot_matches_log(store, id, &restored, log.bounds).await? => {
+                restored.image
+            }
             Some(restored) => {
-                self.look_for_loss(restored.image.log_end_offset, log.bounds.end);
+                self.report_snapshot_mismatch(restored.image.log_end_offset, log.bounds.end);
                 Image::default()
             }
             None => Image::default(),
@@ -180,7 +184,7 @@ impl Partition {
         } else {
             producers.log_end_offset().max(log.bounds.start)
         };
-        Ok(Reopening {
+        Ok(Recovery {
             producers,
             bounds: log.bounds,
             next,
@@ -191,7 +195,7 @@ impl Partition {
     /// Reports a snapshot that does not match the log. A snapshot covers only durable batches, so
     /// if it extends past the log end, records were lost. A power cut can cause that with
     /// `flush.policy=os`.
-    fn look_for_loss(&self, covered: i64, end: i64) {
+    fn report_snapshot_mismatch(&self, covered: i64, end: i64) {
         let log = self.id;
         if covered <= end {
             tracing::warn!(%log, "snapshot does not match the log; replaying the whole log");
@@ -207,13 +211,13 @@ impl Partition {
     }
 
     /// Publishes the recovered state and opens the partition for appends.
-    fn install(&self, opening: Reopening) {
-        let Reopening {
+    fn install(&self, recovery: Recovery) {
+        let Recovery {
             mut producers,
             bounds,
             replayed,
             ..
-        } = opening;
+        } = recovery;
         let mut state = self.state.lock();
         if !state.may_be_opened() {
             // Meanwhile the topic was deleted, or another broker took over.
@@ -221,7 +225,7 @@ impl Partition {
         }
         // Retries of batches that were rejected while the partition was closed must still come
         // first.
-        producers.remember_refusals(&mut state.producers);
+        producers.inherit_rejections(&mut state.producers);
         // The log may have been trimmed since it was read.
         producers.trim(self.visible.borrow().log_start);
         self.visible.send_modify(|visible| {
@@ -229,7 +233,7 @@ impl Partition {
                 log_start: visible.log_start.max(bounds.start),
                 high_watermark: bounds.end,
                 last_stable: producers.last_stable_offset(bounds.end),
-                bytes: visible.bytes.wrapping_add(UNCOUNTED),
+                bytes: visible.bytes.wrapping_add(UNKNOWN_SIZE_BYTES),
             };
         });
         state.producers = producers;
@@ -241,22 +245,22 @@ impl Partition {
     }
 
     /// Starts the task that finds the log end offset after a failed write (`INV-P3`).
-    pub(super) fn start_settling(self: &Arc<Self>) {
+    pub(super) fn start_log_end_recovery(self: &Arc<Self>) {
         let partition = self.clone();
-        let task = Box::pin(async move { partition.settle().await });
+        let task = Box::pin(async move { partition.recover_log_end().await });
         drop(self.deps.env.runtime.spawn("settle", task));
     }
 
-    async fn settle(&self) {
+    async fn recover_log_end(&self) {
         loop {
-            match self.settle_once().await {
+            match self.try_recover_log_end().await {
                 Ok(()) => return,
                 Err(
                     StoreError::Unavailable(_)
                     | StoreError::Full { .. }
                     | StoreError::Uncertain { fenced: false },
                 ) => {
-                    self.deps.env.clock.sleep(SETTLE_RETRY).await;
+                    self.deps.env.clock.sleep(RECOVERY_RETRY_INTERVAL).await;
                 }
                 // Its shard has moved to another broker.
                 Err(_) if self.is_closed() => return,
@@ -276,7 +280,7 @@ impl Partition {
     }
 
     /// Reads the log end offset, and replays any failed batches that did reach the log.
-    async fn settle_once(&self) -> Result<(), StoreError> {
+    async fn try_recover_log_end(&self) -> Result<(), StoreError> {
         let log = self.deps.store.acquire(self.id, self.epoch()).await?;
         let known = self.visible().high_watermark;
         // Collected first: the lock is not held while the log is read.
@@ -298,10 +302,10 @@ impl Partition {
                 high_watermark: log.bounds.end,
                 last_stable,
                 log_start: visible.log_start.max(log.bounds.start),
-                bytes: visible.bytes.wrapping_add(UNCOUNTED),
+                bytes: visible.bytes.wrapping_add(UNKNOWN_SIZE_BYTES),
             };
         });
-        if state.status == Status::Settling {
+        if state.status == Status::Recovering {
             state.status = Status::Open;
         }
         Ok(())
@@ -310,7 +314,7 @@ impl Partition {
 
 /// Whether the batches that a snapshot names are in the log with the same CRCs (`INV-P4`). Batches
 /// below the log start offset are skipped: the trim that removed them wrote a snapshot first.
-async fn covers(
+async fn snapshot_matches_log(
     store: &dyn LogStore,
     id: LogId,
     restored: &Restored,
@@ -330,7 +334,7 @@ async fn covers(
         if proof.base_offset >= bounds.end {
             return Ok(false);
         }
-        let batches = caught_up::read(store, id, proof.base_offset, 1, bounds.end).await?;
+        let batches = lagging_read::read(store, id, proof.base_offset, 1, bounds.end).await?;
         let same = batches.first().is_some_and(|batch| {
             batch.base_offset == proof.base_offset
                 && BatchHeader::read(&batch.bytes).is_ok_and(|header| header.crc == proof.crc)
@@ -352,7 +356,7 @@ async fn each_batch(
 ) -> Result<(), StoreError> {
     let mut next = from;
     while next < end {
-        let batches = caught_up::read(store, id, next, REPLAY_BYTES, end).await?;
+        let batches = lagging_read::read(store, id, next, REPLAY_BYTES, end).await?;
         let Some(last) = batches.last() else { break };
         next = last.last_offset + 1;
         batches.iter().try_for_each(&mut take)?;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use store_adapter::batch::BatchHeader;
 use store_adapter::records::{first_at_or_after, first_of_largest};
-use store_adapter::store::{Passed, StoreError, StoredBatch, Wanted};
+use store_adapter::store::{FetchedBatch, ReadParams, StoreError, StoredBatch};
 use tokio::sync::oneshot;
 
-use super::{Partition, ReadError, State, Visible, caught_up};
+use super::{Partition, ReadError, State, Visible, lagging_read};
 
 /// The largest uncompressed batch that is searched on the async worker.
-const WALKED_MAX: usize = 64 * 1024;
+const SEARCHED_ON_WORKER_MAX: usize = 64 * 1024;
 
 /// Which records a reader sees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct ReadOutcome {
     /// The partition's offsets at the time of the read.
     pub visible: Visible,
     /// Whole batches. The first may begin below the requested offset.
-    pub batches: Vec<Passed>,
+    pub batches: Vec<FetchedBatch>,
     /// Producer ID and first offset of each aborted transaction that overlaps the batches. `None`
     /// for `read_uncommitted`.
     pub aborted: Option<Vec<(i64, i64)>>,
@@ -158,25 +158,25 @@ impl Partition {
         max_bytes: usize,
         upto: i64,
         within: bool,
-    ) -> Result<Vec<Passed>, ReadError> {
+    ) -> Result<Vec<FetchedBatch>, ReadError> {
         if from >= upto {
             return Ok(Vec::new());
         }
-        let wanted = Wanted {
+        let wanted = ReadParams {
             from,
             max_bytes,
             upto,
             within,
         };
-        let read = caught_up::pass_on(&*self.deps.store, self.id, wanted);
-        let seen = |error: &StoreError| {
+        let read = lagging_read::read_for_fetch(&*self.deps.store, self.id, wanted);
+        let on_error = |error: &StoreError| {
             self.deps.refusals.count(error);
             if matches!(error, StoreError::OutOfRange { .. }) {
                 // The client will request the log start offset next, so refresh it.
-                self.follow_log_start();
+                self.refresh_log_start();
             }
         };
-        Ok(read.await.inspect_err(seen)?)
+        Ok(read.await.inspect_err(on_error)?)
     }
 
     /// The producer ID and first offset of each aborted transaction that overlaps `from..end`.
@@ -215,7 +215,7 @@ impl Partition {
         loop {
             let before = self.visible().log_start;
             let listed = self.time_from(before, timestamp_ms, isolation).await?;
-            if self.still_holds(listed, before) {
+            if self.is_still_valid(listed, before) {
                 return Ok(listed);
             }
         }
@@ -235,7 +235,7 @@ impl Partition {
             if batch.base_offset >= self.readable_end(isolation) {
                 break;
             }
-            if let Some(found) = self.look_into(&batch, search).await {
+            if let Some(found) = self.search_batch(&batch, search).await {
                 return Ok(self.readable(found, isolation));
             }
             // The match is below the log start offset, or the header overstates its timestamp.
@@ -249,7 +249,7 @@ impl Partition {
         loop {
             let before = self.visible().log_start;
             let listed = self.max_timestamp_from(before, isolation).await?;
-            if self.still_holds(listed, before) {
+            if self.is_still_valid(listed, before) {
                 return Ok(listed);
             }
         }
@@ -266,7 +266,7 @@ impl Partition {
         let mut best = ListedOffset::NONE;
         while let Some((batch, largest)) = self.latest_batch(from).await? {
             from = batch.last_offset.saturating_add(1);
-            let found = self.look_into(&batch, search).await;
+            let found = self.search_batch(&batch, search).await;
             let Some(found) = found.filter(|found| found.timestamp > best.timestamp) else {
                 continue;
             };
@@ -302,24 +302,24 @@ impl Partition {
 
     /// Whether a lookup that began at log start offset `before` is still valid. If its record was
     /// deleted in the meantime, the lookup must be repeated.
-    fn still_holds(&self, listed: ListedOffset, before: i64) -> bool {
+    fn is_still_valid(&self, listed: ListedOffset, before: i64) -> bool {
         let log_start = self.visible().log_start;
         log_start == before || (listed != ListedOffset::NONE && listed.offset >= log_start)
     }
 
     /// Runs `search` on a batch, on a blocking thread if the batch is compressed or large.
-    async fn look_into(
+    async fn search_batch(
         &self,
         batch: &StoredBatch,
         search: impl Fn(&Bytes) -> Option<(i64, i64)> + Send + 'static,
     ) -> Option<ListedOffset> {
         let header = BatchHeader::read(&batch.bytes).ok()?;
-        let is_short = header.compression() == 0 && batch.bytes.len() <= WALKED_MAX;
+        let is_short = header.compression() == 0 && batch.bytes.len() <= SEARCHED_ON_WORKER_MAX;
         let (offset, timestamp) = if is_short || header.is_log_append_time() {
             search(&batch.bytes)
         } else {
             let bytes = batch.bytes.clone();
-            self.apart(move || search(&bytes)).await?
+            self.run_blocking(move || search(&bytes)).await?
         }?;
         Some(ListedOffset {
             offset,
@@ -329,18 +329,18 @@ impl Partition {
     }
 
     /// Runs a job that may decompress a batch on a blocking thread, a few at a time.
-    pub(crate) async fn apart<T: Send + 'static>(
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let unpacking = Arc::clone(&self.deps.unpacking);
-        let permit = unpacking.acquire_owned().await.ok()?;
-        let (answer, found) = oneshot::channel();
+        let permits = Arc::clone(&self.deps.unpacking);
+        let permit = permits.acquire_owned().await.ok()?;
+        let (sender, found) = oneshot::channel();
         let job = Box::pin(async move {
             let found = job();
             drop(permit);
             // The request may have been dropped.
-            answer.send(found).unwrap_or_default();
+            sender.send(found).unwrap_or_default();
         });
         drop(self.deps.env.runtime.spawn_io("unpack", job));
         found.await.ok()

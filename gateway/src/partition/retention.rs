@@ -13,13 +13,13 @@ pub use crate::config::RetentionRules;
 
 /// Size of the first query for pieces. It returns one piece, which usually shows that nothing has
 /// expired. Each further query doubles the size.
-const FIRST_BYTES: u64 = 1;
+const FIRST_QUERY_BYTES: u64 = 1;
 /// Maximum log bytes requested in one query for pieces.
-pub(super) const MOST_BYTES: u64 = 1 << 30;
+pub(super) const QUERY_BYTES_MAX: u64 = 1 << 30;
 
 /// A partition's state at the time of a retention check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Held {
+pub struct RetentionInput {
     /// Log start offset.
     pub start: i64,
     /// Nothing at or after this offset may be deleted: the high watermark, or the first offset of
@@ -33,9 +33,9 @@ pub struct Held {
 
 /// Computes the new log start offset from a log's pieces, in offset order.
 #[derive(Debug, Clone)]
-pub struct Judge {
+pub struct RetentionPlanner {
     rules: RetentionRules,
-    held: Held,
+    input: RetentionInput,
     /// End offset of the last expired segment.
     start: i64,
     /// Log size without the expired segments.
@@ -52,14 +52,14 @@ struct Segment {
     max_timestamp: i64,
 }
 
-impl Judge {
+impl RetentionPlanner {
     /// Starts a check at the current log start offset.
-    pub fn new(rules: RetentionRules, held: Held) -> Self {
+    pub fn new(rules: RetentionRules, input: RetentionInput) -> Self {
         Self {
             rules,
-            start: held.start,
-            bytes: held.bytes,
-            held,
+            start: input.start,
+            bytes: input.bytes,
+            input,
             segment: None,
         }
     }
@@ -67,7 +67,7 @@ impl Judge {
     /// Adds the next piece. Returns `false` once no further segment can expire.
     pub fn push(&mut self, piece: &Piece) -> bool {
         if let Some(segment) = self.segment
-            && self.closes(&segment, piece)
+            && self.would_roll(&segment, piece)
         {
             if !self.drop_segment() {
                 return false;
@@ -85,7 +85,7 @@ impl Judge {
         segment.max_timestamp = segment.max_timestamp.max(piece.max_timestamp);
         // More pieces only make a segment larger and newer, so if it is retained now, it stays so.
         let segment = *segment;
-        self.goes(&segment)
+        self.is_expired(&segment)
     }
 
     /// Closes the last segment at the end of the log. Returns the new log start offset.
@@ -101,15 +101,15 @@ impl Judge {
         self.start
     }
 
-    fn closes(&self, segment: &Segment, next: &Piece) -> bool {
+    fn would_roll(&self, segment: &Segment, next: &Piece) -> bool {
         let bytes = segment.bytes.saturating_add(next.bytes);
         let full = bytes > u64::try_from(self.rules.segment_bytes).unwrap_or(0);
-        let reach = next.max_timestamp.saturating_sub(segment.first_timestamp);
-        full || reach > self.rules.segment_ms
+        let time_span = next.max_timestamp.saturating_sub(segment.first_timestamp);
+        full || time_span > self.rules.segment_ms
     }
 
     fn drop_segment(&mut self) -> bool {
-        let Some(segment) = self.segment.filter(|segment| self.goes(segment)) else {
+        let Some(segment) = self.segment.filter(|segment| self.is_expired(segment)) else {
             return false;
         };
         self.start = segment.end;
@@ -117,86 +117,97 @@ impl Judge {
         true
     }
 
-    fn goes(&self, segment: &Segment) -> bool {
-        let age = self.held.now_ms.saturating_sub(segment.max_timestamp);
+    fn is_expired(&self, segment: &Segment) -> bool {
+        let age = self.input.now_ms.saturating_sub(segment.max_timestamp);
         let old = self.rules.retention_ms >= 0 && age > self.rules.retention_ms;
         let over = u64::try_from(self.rules.retention_bytes).is_ok_and(|kept| {
             let left = self.bytes.checked_sub(segment.bytes);
             left.is_some_and(|left| left >= kept)
         });
-        segment.end <= self.held.upto && (old || over)
+        segment.end <= self.input.upto && (old || over)
     }
 }
 
 /// Returns `true` if `parts` (runs of pieces, from the log start offset on) prove that the first
-/// segment is retained, and thus the whole log. `first_time` is the timestamp of the first piece.
-/// `held.bytes` may overestimate the log's size.
+/// segment is retained, and thus the whole log. `first_timestamp` is the timestamp of the first
+/// piece. `held.bytes` may overestimate the log's size.
 ///
 /// While whole parts fit into the first segment, so do all their pieces. The segment then ends no
 /// earlier than those parts, and is no smaller and no older.
-pub fn keeps_all(rules: RetentionRules, held: Held, first_time: i64, parts: &[Piece]) -> bool {
-    let judge = Judge::new(rules, held);
+pub fn keeps_all(
+    rules: RetentionRules,
+    input: RetentionInput,
+    first_time: i64,
+    parts: &[Piece],
+) -> bool {
+    let planner = RetentionPlanner::new(rules, input);
     let mut known = Segment {
-        end: held.start,
+        end: input.start,
         bytes: 0,
         first_timestamp: first_time,
         max_timestamp: first_time,
     };
     // Upper bound on the segment's size: includes the first part's bytes before the log start.
-    let mut most = known;
+    let mut upper_bound = known;
     for part in parts {
-        if !judge.goes(&known) {
+        if !planner.is_expired(&known) {
             return true;
         }
-        if judge.closes(&most, part) {
+        if planner.would_roll(&upper_bound, part) {
             return false;
         }
-        most.bytes = most.bytes.saturating_add(part.bytes);
+        upper_bound.bytes = upper_bound.bytes.saturating_add(part.bytes);
         known.end = part.last.saturating_add(1);
-        if part.base >= held.start {
+        if part.base >= input.start {
             known.bytes = known.bytes.saturating_add(part.bytes);
             known.max_timestamp = known.max_timestamp.max(part.max_timestamp);
         }
     }
-    !judge.goes(&known)
+    !planner.is_expired(&known)
 }
 
 /// Caches `(log start offset, timestamp of the first piece)`. Valid until that offset moves.
 #[derive(Debug, Default)]
-pub(super) struct Oldest(Mutex<Option<(i64, i64)>>);
+pub(super) struct FirstTimestampCache(Mutex<Option<(i64, i64)>>);
 
-impl Oldest {
+impl FirstTimestampCache {
     /// Clears the cache, because compaction may have changed the first piece.
-    pub(super) fn forget(&self) {
+    pub(super) fn clear(&self) {
         *self.0.lock() = None;
     }
 }
 
 impl Partition {
     /// Fast path: returns `true` if it can prove, reading at most one piece, that nothing expired.
-    async fn keeps_all(&self, rules: RetentionRules, held: Held) -> Result<bool, TrimError> {
+    async fn keeps_all(
+        &self,
+        rules: RetentionRules,
+        input: RetentionInput,
+    ) -> Result<bool, TrimError> {
         let store = &self.deps.store;
-        let Some(parts) = store.parts(self.id, held.start) else {
+        let Some(parts) = store.parts(self.id, input.start) else {
             return Ok(false);
         };
         let known = self
             .oldest
             .0
             .lock()
-            .filter(|(start, _)| *start == held.start);
+            .filter(|(start, _)| *start == input.start);
         let first_time = if let Some((_, time)) = known {
             time
         } else {
-            let pieces = store.pieces(self.id, held.start, FIRST_BYTES).await?;
+            let pieces = store
+                .pieces(self.id, input.start, FIRST_QUERY_BYTES)
+                .await?;
             let Some(first) = pieces.first() else {
                 return Ok(true);
             };
-            *self.oldest.0.lock() = Some((held.start, first.max_timestamp));
+            *self.oldest.0.lock() = Some((input.start, first.max_timestamp));
             first.max_timestamp
         };
         let bytes = parts.iter().map(|part| part.bytes).sum();
-        let held = Held { bytes, ..held };
-        Ok(keeps_all(rules, held, first_time, &parts))
+        let input = RetentionInput { bytes, ..input };
+        Ok(keeps_all(rules, input, first_time, &parts))
     }
 
     /// Deletes expired segments, but nothing at or after the high watermark or last stable offset.
@@ -218,13 +229,13 @@ impl Partition {
         let Some(size) = self.deps.store.size(self.id) else {
             return Ok(None);
         };
-        let held = Held {
+        let input = RetentionInput {
             start: log_start,
             upto: high_watermark.min(last_stable),
             bytes: size.bytes,
             now_ms,
         };
-        if self.keeps_all(rules, held).await? {
+        if self.keeps_all(rules, input).await? {
             return Ok(None);
         }
         let bytes = if rules.retention_bytes >= 0 {
@@ -233,8 +244,10 @@ impl Partition {
         } else {
             size.bytes
         };
-        let held = Held { bytes, ..held };
-        let start = self.judge(Judge::new(rules, held), log_start).await?;
+        let input = RetentionInput { bytes, ..input };
+        let start = self
+            .find_new_start(RetentionPlanner::new(rules, input), log_start)
+            .await?;
         if start <= log_start {
             return Ok(None);
         }
@@ -257,7 +270,11 @@ impl Partition {
     pub(super) async fn bytes_before(&self, start: i64, upto: i64) -> Result<u64, TrimError> {
         let (mut next, mut bytes) = (start, 0_u64);
         while next < upto {
-            let pieces = self.deps.store.pieces(self.id, next, MOST_BYTES).await?;
+            let pieces = self
+                .deps
+                .store
+                .pieces(self.id, next, QUERY_BYTES_MAX)
+                .await?;
             let Some(last) = pieces.last() else { break };
             next = last.last.saturating_add(1);
             let before = pieces.iter().filter(|piece| piece.base < upto);
@@ -266,18 +283,22 @@ impl Partition {
         Ok(bytes)
     }
 
-    async fn judge(&self, mut judge: Judge, from: i64) -> Result<i64, TrimError> {
-        let (mut next, mut bytes) = (from, FIRST_BYTES);
+    async fn find_new_start(
+        &self,
+        mut find_new_start: RetentionPlanner,
+        from: i64,
+    ) -> Result<i64, TrimError> {
+        let (mut next, mut bytes) = (from, FIRST_QUERY_BYTES);
         loop {
             let pieces = self.deps.store.pieces(self.id, next, bytes).await?;
             let Some(last) = pieces.last() else {
-                return Ok(judge.finish());
+                return Ok(find_new_start.finish());
             };
             next = last.last.saturating_add(1);
-            if !pieces.iter().all(|piece| judge.push(piece)) {
-                return Ok(judge.start());
+            if !pieces.iter().all(|piece| find_new_start.push(piece)) {
+                return Ok(find_new_start.start());
             }
-            bytes = bytes.saturating_mul(2).min(MOST_BYTES);
+            bytes = bytes.saturating_mul(2).min(QUERY_BYTES_MAX);
         }
     }
 }

@@ -19,11 +19,11 @@ use super::{Partition, State, Visible};
 /// A snapshot is due once a partition has this many durable bytes since its last one.
 const SNAPSHOT_BYTES: u64 = 64 << 20;
 /// Broker-wide limit on the bytes that no snapshot covers. Above it, every partition with
-/// [`WORTH_BYTES`] of them is due for a snapshot. Recovery after a crash replays all these bytes,
-/// which takes two seconds at 1 GB/s.
-const ALL_BYTES: u64 = 2 << 30;
+/// [`SNAPSHOT_BYTES_MIN`] of them is due for a snapshot. Recovery after a crash replays all these
+/// bytes, which takes two seconds at 1 GB/s.
+const BROKER_UNSAVED_MAX: u64 = 2 << 30;
 /// The fewest bytes that justify a snapshot, which costs about six fsyncs.
-const WORTH_BYTES: u64 = 2 << 20;
+const SNAPSHOT_BYTES_MIN: u64 = 2 << 20;
 /// Maximum number of concurrent background snapshot writes.
 const WRITING_MAX: usize = 4;
 
@@ -69,9 +69,9 @@ impl Unsaved {
     }
 
     /// Whether enough bytes have accumulated for a snapshot.
-    fn are_due(&self) -> bool {
-        let crowded = || self.pace.unsaved.load(Ordering::Relaxed) >= ALL_BYTES;
-        self.own >= SNAPSHOT_BYTES || (self.own >= WORTH_BYTES && crowded())
+    fn is_due(&self) -> bool {
+        let over_broker_limit = || self.pace.unsaved.load(Ordering::Relaxed) >= BROKER_UNSAVED_MAX;
+        self.own >= SNAPSHOT_BYTES || (self.own >= SNAPSHOT_BYTES_MIN && over_broker_limit())
     }
 }
 
@@ -105,7 +105,7 @@ pub trait SnapshotFiles: Send + Sync + Debug + 'static {
 impl State {
     /// Returns whether a snapshot is due, and if so resets the byte count.
     pub(super) fn snapshot_due(&mut self) -> bool {
-        self.unsaved.are_due() && self.unsaved.clear()
+        self.unsaved.is_due() && self.unsaved.clear()
     }
 }
 
@@ -126,7 +126,7 @@ impl Partition {
         let partition = self.clone();
         let task = Box::pin(async move {
             // The semaphore is never closed.
-            let _turn = partition.deps.snapshot_pace.writing.acquire().await;
+            let _permit = partition.deps.snapshot_pace.writing.acquire().await;
             if let Err(error) = partition.write_snapshot().await {
                 tracing::warn!(log = %partition.id, %error, "failed to write producer snapshot");
             }
@@ -162,15 +162,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn snapshots_are_due_by_what_is_in_none() {
+    fn snapshot_is_due_by_partition_or_broker_unsaved_bytes() {
         let pace: Arc<SnapshotPace> = Arc::default();
         let new = || Unsaved::new(Arc::clone(&pace));
         let (mut large, mut small) = (new(), new());
         large.add((64 << 20) - 1);
         small.add(2 << 20);
-        assert!(!large.are_due() && !small.are_due());
+        assert!(!large.is_due() && !small.is_due());
         large.add(1);
-        assert!(large.are_due());
+        assert!(large.is_due());
         assert!(large.clear() && !large.clear());
         // Many small partitions together exceed the broker-wide limit.
         let others = std::iter::repeat_with(|| {
@@ -179,11 +179,11 @@ mod tests {
             other
         });
         let others: Vec<_> = others.take(1024).collect();
-        assert!(small.are_due() && !large.are_due());
+        assert!(small.is_due() && !large.is_due());
         large.add((2 << 20) - 1);
-        assert!(!large.are_due(), "it is not worth it");
+        assert!(!large.is_due(), "it is not worth it");
         // Dropped partitions no longer count toward the total.
         drop(others);
-        assert!(!small.are_due());
+        assert!(!small.is_due());
     }
 }

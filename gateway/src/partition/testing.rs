@@ -16,7 +16,9 @@ use store_adapter::store::LogStore;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
-use super::{Lane, Partition, PartitionDeps, PartitionSnapshot, SnapshotFiles, UNPACKING_MAX};
+use super::{
+    DECOMPRESSION_PERMITS_MIN, Lane, Partition, PartitionDeps, PartitionSnapshot, SnapshotFiles,
+};
 
 pub(super) const SHARD: ShardId = ShardId(0);
 pub(super) const LOG: LogId = LogId {
@@ -25,7 +27,7 @@ pub(super) const LOG: LogId = LogId {
 };
 
 /// Producer ID, epoch and base sequence of a non-idempotent producer.
-pub(super) const NOBODY: (i64, i16, i32) = (-1, -1, -1);
+pub(super) const NO_PRODUCER: (i64, i16, i32) = (-1, -1, -1);
 
 /// The header of a batch of one record with timestamp 0.
 pub(super) fn header(attributes: i16, (id, epoch, sequence): (i64, i16, i32)) -> BatchHeader {
@@ -61,7 +63,7 @@ impl SnapshotFiles for NoSnapshots {
 }
 
 /// A store that holds an empty [`LOG`] without a leader.
-pub(super) async fn created() -> Arc<MemoryStore> {
+pub(super) async fn store_with_log() -> Arc<MemoryStore> {
     let store = Arc::new(MemoryStore::new());
     create_log(&store).await;
     store
@@ -108,7 +110,7 @@ pub(super) async fn lead_on(
         refusals: Arc::default(),
         repair: Arc::default(),
         space: None,
-        unpacking: Arc::new(Semaphore::new(UNPACKING_MAX)),
+        unpacking: Arc::new(Semaphore::new(DECOMPRESSION_PERMITS_MIN)),
     };
     let opened = Partition::open(LOG, "t".into(), LeaderEpoch(epoch), i64::MAX, deps).await;
     opened.unwrap()
@@ -116,7 +118,7 @@ pub(super) async fn lead_on(
 
 /// A runtime that collects I/O tasks for the test to run.
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(super) struct ManualIoRuntime {
     real: Arc<dyn Runtime>,
     tasks: Mutex<Tasks>,
 }
@@ -130,14 +132,14 @@ impl std::fmt::Debug for Tasks {
     }
 }
 
-impl Kept {
+impl ManualIoRuntime {
     /// Removes and returns the collected tasks.
     pub(super) fn take(&self) -> Vec<BoxFuture<'static, ()>> {
         std::mem::take(&mut self.tasks.lock().0)
     }
 }
 
-impl Runtime for Kept {
+impl Runtime for ManualIoRuntime {
     fn spawn(&self, name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         self.real.spawn(name, task)
     }
@@ -149,22 +151,24 @@ impl Runtime for Kept {
 }
 
 /// Creates [`LOG`] and opens it on a runtime that collects I/O tasks.
-pub(super) async fn lead_keeping(store: Arc<MemoryStore>) -> (Arc<Partition>, Arc<Kept>) {
+pub(super) async fn lead_with_manual_io(
+    store: Arc<MemoryStore>,
+) -> (Arc<Partition>, Arc<ManualIoRuntime>) {
     create_log(&store).await;
     let real = Env::real();
-    let kept = Arc::new(Kept {
+    let io_tasks = Arc::new(ManualIoRuntime {
         real: real.runtime.clone(),
         tasks: Mutex::default(),
     });
-    let runtime: Arc<dyn Runtime> = kept.clone();
-    let led = lead_on(store, Env { runtime, ..real }, 1, Arc::default()).await;
-    (led, kept)
+    let runtime: Arc<dyn Runtime> = io_tasks.clone();
+    let partition = lead_on(store, Env { runtime, ..real }, 1, Arc::default()).await;
+    (partition, io_tasks)
 }
 
 /// A deterministic pseudo-random number generator.
-pub(super) struct Numbers(pub(super) u64);
+pub(super) struct SeededRng(pub(super) u64);
 
-impl Numbers {
+impl SeededRng {
     /// Returns a number in `0..below`.
     pub(super) fn below(&mut self, below: i64) -> i64 {
         self.0 = self

@@ -70,7 +70,7 @@ impl Partition {
             return Ok(log_start);
         }
         if let Some(space) = &self.deps.space {
-            space.make_way().await;
+            space.release_reserve_file().await;
         }
         // Recovery can't replay deleted batches, so their producer state must be in a snapshot.
         self.write_snapshot()
@@ -83,13 +83,13 @@ impl Partition {
         };
         let trimmed = self.deps.store.submit(vec![trim]).await;
         // A failed trim may still have been applied, so read the store's offset in either case.
-        self.follow_log_start();
+        self.refresh_log_start();
         trimmed?;
         Ok(self.visible().log_start)
     }
 
     /// Publishes the store's log start offset to readers and trims the producer state to it.
-    pub(super) fn follow_log_start(&self) {
+    pub(super) fn refresh_log_start(&self) {
         let Some(bounds) = self.deps.store.bounds(self.id) else {
             return;
         };

@@ -6,17 +6,24 @@
 //! does not reject cleanly is an invalid record here: undefined codecs, non-consecutive offset
 //! deltas, and inconsistent producer fields.
 
-mod packed;
+mod codec_magic;
 mod records;
 
 use bytes::Bytes;
 use store_adapter::batch::{Batch, BatchError, BatchHeader, HEADER_LEN};
 use store_adapter::blob::{Batches, BlobError, single_batch as split};
-use store_adapter::compression::{Compression, UNPACKED_MAX, UnpackError, unpack};
+use store_adapter::compression::{Compression, CompressionError, DECOMPRESSED_MAX, decompress};
 use store_adapter::records::RecordError;
 
 use self::records::RecordCheck;
 pub use crate::config::{TimestampType, TopicRules};
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    RecordRejection as RecordRefusal, RejectedRecord as RefusedRecord, SingleBatch as Single,
+    ValidatedBatch as Valid,
+};
 
 /// The first Produce version that supports zstd.
 const ZSTD_FROM: i16 = 7;
@@ -62,7 +69,7 @@ pub enum InvalidRecord {
     Foreign,
     /// The records fail to decompress.
     #[error("{0}")]
-    Packed(UnpackError),
+    Packed(CompressionError),
     /// A record that does not decode.
     #[error("{0}")]
     Record(RecordError),
@@ -78,16 +85,16 @@ pub enum InvalidRecord {
 
 /// A record that caused its batch to be rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RefusedRecord {
+pub struct RejectedRecord {
     /// Index of the record in the batch.
     pub index: i32,
     /// The reason for the rejection.
-    pub why: RecordRefusal,
+    pub why: RecordRejection,
 }
 
 /// Why a single record is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum RecordRefusal {
+pub enum RecordRejection {
     /// The record has no key, and the topic is compacted.
     #[error("a compacted topic cannot accept a record without a key")]
     NullKey,
@@ -107,10 +114,10 @@ pub enum ValidateError {
     InvalidRecord(InvalidRecord),
     /// The only invalid records are those without a key on a compacted topic.
     #[error("{} record(s) failed validation", .0.len())]
-    InvalidRecords(Vec<RefusedRecord>),
+    InvalidRecords(Vec<RejectedRecord>),
     /// At least one timestamp is invalid.
     #[error("invalid timestamp")]
-    InvalidTimestamp(Vec<RefusedRecord>),
+    InvalidTimestamp(Vec<RejectedRecord>),
     /// The length, magic or CRC is wrong.
     #[error("corrupt batch: {0}")]
     Corrupt(CorruptBatch),
@@ -139,7 +146,7 @@ pub enum CorruptBatch {
 impl ValidateError {
     /// The index and message of each rejected record, for the response's `record_errors`.
     pub fn record_errors(&self) -> impl Iterator<Item = (i32, String)> + '_ {
-        let records: &[RefusedRecord] = match self {
+        let records: &[RejectedRecord] = match self {
             Self::InvalidRecords(records) | Self::InvalidTimestamp(records) => records,
             Self::InvalidRecord(_)
             | Self::Corrupt(_)
@@ -159,8 +166,8 @@ impl From<InvalidRecord> for ValidateError {
     }
 }
 
-impl From<UnpackError> for InvalidRecord {
-    fn from(error: UnpackError) -> Self {
+impl From<CompressionError> for InvalidRecord {
+    fn from(error: CompressionError) -> Self {
         Self::Packed(error)
     }
 }
@@ -227,9 +234,9 @@ pub fn peek(records: &[u8]) -> Peek {
 
 /// The single batch that a request holds for a partition. Its CRC is not yet checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Single(Bytes);
+pub struct SingleBatch(Bytes);
 
-impl Single {
+impl SingleBatch {
     /// Whether the batch is transactional and has a producer ID. [`batch`] rejects a transactional
     /// batch without one.
     pub fn is_transactional(&self) -> bool {
@@ -253,15 +260,15 @@ impl Single {
 }
 
 /// Extracts the single batch from a partition's records in Produce `version`, without copying.
-pub fn single_batch(records: Option<&Bytes>, version: i16) -> Result<Single, ValidateError> {
+pub fn single_batch(records: Option<&Bytes>, version: i16) -> Result<SingleBatch, ValidateError> {
     let records = records.ok_or(InvalidRecord::Null)?;
     let batch = split(records, version >= ZSTD_FROM)?;
-    Ok(Single(records.slice_ref(batch)))
+    Ok(SingleBatch(records.slice_ref(batch)))
 }
 
 /// A batch that may be appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Valid {
+pub struct ValidatedBatch {
     /// The batch, with its timestamp fields adjusted for the topic if necessary.
     pub batch: Batch,
     /// The append time, if the topic uses LogAppendTime.
@@ -269,20 +276,24 @@ pub struct Valid {
 }
 
 /// Validates a batch against its topic's rules, and returns the first error.
-pub fn batch(single: Single, rules: &TopicRules, now_ms: i64) -> Result<Valid, ValidateError> {
-    batch_within(single, rules, None, now_ms, &mut { UNPACKED_MAX })
+pub fn batch(
+    single: SingleBatch,
+    rules: &TopicRules,
+    now_ms: i64,
+) -> Result<ValidatedBatch, ValidateError> {
+    batch_within(single, rules, None, now_ms, &mut { DECOMPRESSED_MAX })
 }
 
 /// Like [`batch`], and recompresses if `recompress` is given. The records may decompress to at most
 /// `budget` bytes. Without recompression, their decompressed size is subtracted from it.
 pub(super) fn batch_within(
-    single: Single,
+    single: SingleBatch,
     rules: &TopicRules,
     recompress: Option<Compression>,
     now_ms: i64,
     budget: &mut usize,
-) -> Result<Valid, ValidateError> {
-    let Single(bytes) = single;
+) -> Result<ValidatedBatch, ValidateError> {
+    let SingleBatch(bytes) = single;
     let header = BatchHeader::read(&bytes)?;
     if header.base_offset != 0 {
         return Err(InvalidRecord::BaseOffset(header.base_offset).into());
@@ -292,20 +303,21 @@ pub(super) fn batch_within(
     check_header(&batch)?;
     let check = RecordCheck::new(rules, &header, now_ms);
     let records = batch.bytes().slice(HEADER_LEN..);
-    if !packed::may_be(header.compression(), &records) {
+    if !codec_magic::matches_codec(header.compression(), &records) {
         return Err(InvalidRecord::Foreign.into());
     }
     let max_timestamp = match recompress {
         Some(compression) => {
-            let plain = unpack(&header, &records, *budget).map_err(InvalidRecord::Packed)?;
-            let max_timestamp = check.plain(&plain)?;
-            let recompressed = compression.batch(header, &plain);
+            let decompressed =
+                decompress(&header, &records, *budget).map_err(InvalidRecord::Packed)?;
+            let max_timestamp = check.uncompressed(&decompressed)?;
+            let recompressed = compression.batch(header, &decompressed);
             batch = recompressed.map_err(InvalidRecord::Packed)?;
             check_size(batch.bytes(), rules)?;
             max_timestamp
         }
-        None if header.compression() == 0 => check.plain(&records)?,
-        None if rules.look_inside() => check.compressed(&records, budget)?,
+        None if header.compression() == 0 => check.uncompressed(&records)?,
+        None if rules.must_decompress() => check.compressed(&records, budget)?,
         None => check.header_only()?,
     };
     let (len, max) = (batch.bytes().len(), rules.retention.segment_bytes);
@@ -313,11 +325,11 @@ pub(super) fn batch_within(
         return Err(ValidateError::LargerThanSegment(len, max));
     }
     Ok(match rules.timestamp_type {
-        TimestampType::CreateTime => Valid {
+        TimestampType::CreateTime => ValidatedBatch {
             batch: batch.with_create_time(max_timestamp),
             log_append_time: None,
         },
-        TimestampType::LogAppendTime => Valid {
+        TimestampType::LogAppendTime => ValidatedBatch {
             batch: batch.with_log_append_time(now_ms),
             log_append_time: Some(now_ms),
         },

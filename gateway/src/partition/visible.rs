@@ -31,7 +31,7 @@ impl Visible {
 }
 
 /// Added to [`Visible::bytes`] when recovery exposes batches of unknown size.
-pub(super) const UNCOUNTED: u64 = 1 << 40;
+pub(super) const UNKNOWN_SIZE_BYTES: u64 = 1 << 40;
 
 #[cfg(test)]
 mod tests {
@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_is_never_counted_too_low() {
+    fn bytes_since_never_underestimates() {
         let both = |now: Visible, then: Visible| {
             let levels = [Isolation::ReadUncommitted, Isolation::ReadCommitted];
             levels.map(|level| now.bytes_since(&then, level))
@@ -64,6 +64,9 @@ mod tests {
         assert_eq!(both(at(10, 10, 270), open), [80, u64::MAX]);
         assert_eq!(both(at(10, 7, 270), open), [80, u64::MAX]);
         assert_eq!(both(at(11, 5, 300), open), [110, 0]);
-        assert_eq!(both(at(6, 6, UNCOUNTED), at(5, 5, 0)), [UNCOUNTED; 2]);
+        assert_eq!(
+            both(at(6, 6, UNKNOWN_SIZE_BYTES), at(5, 5, 0)),
+            [UNKNOWN_SIZE_BYTES; 2]
+        );
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::protocol::request_budget::{self, Admission, Parts, Share, Shares};
+use crate::protocol::request_budget::{self, Admission, PoolSet, Share, Shares};
 
 /// The budget reserved for one request's buffer, released when the last clone is dropped. Code that
 /// keeps bytes of the request after its response must keep a clone with them.
@@ -15,16 +15,16 @@ pub struct Admitted(Option<Arc<Held>>);
 struct Held {
     shares: Shares,
     /// Whether this is the connection's own allowance, which is outside the shared budget.
-    is_place: bool,
+    is_allowance: bool,
     /// `None` if built from a bare permit: for a parked request, or in tests.
     admission: Option<Arc<Admission>>,
 }
 
 impl Admitted {
-    pub(crate) fn new(shares: Shares, is_place: bool, admission: Arc<Admission>) -> Self {
+    pub(crate) fn new(shares: Shares, is_allowance: bool, admission: Arc<Admission>) -> Self {
         Self(Some(Arc::new(Held {
             shares,
-            is_place,
+            is_allowance,
             admission: Some(admission),
         })))
     }
@@ -35,28 +35,30 @@ impl Admitted {
     }
 
     /// The budget pools in which it holds a share.
-    pub(crate) fn parts(&self) -> Parts {
+    pub(crate) fn pools(&self) -> PoolSet {
         let held = self.0.as_ref();
-        held.map_or(Parts::default(), |held| request_budget::parts(&held.shares))
+        held.map_or(PoolSet::default(), |held| {
+            request_budget::pools(&held.shares)
+        })
     }
 
     /// The connection's own allowance, if it is free or already held by this request. A request
     /// that waits long and keeps little memory holds that instead of the shared budget.
     pub(crate) fn parked(&self) -> Option<Self> {
         let held = self.0.as_ref()?;
-        if held.is_place {
+        if held.is_allowance {
             return Some(self.clone());
         }
-        let place = &held.admission.as_ref()?.place;
-        let permit = Arc::clone(place).try_acquire_owned();
+        let allowance = &held.admission.as_ref()?.allowance;
+        let permit = Arc::clone(allowance).try_acquire_owned();
         permit.ok().map(Self::from)
     }
 
     /// Completes when a reader is waiting for a pool in which this request holds a share.
-    pub(crate) async fn wanted(&self) {
+    pub(crate) async fn wait_for_contention(&self) {
         let admission = self.0.as_ref().and_then(|held| held.admission.as_ref());
         match admission {
-            Some(admission) => admission.budget.wanted(self.parts()).await,
+            Some(admission) => admission.budget.wait_for_contention(self.pools()).await,
             None => std::future::pending().await,
         }
     }
@@ -65,10 +67,10 @@ impl Admitted {
 impl From<OwnedSemaphorePermit> for Admitted {
     fn from(permit: OwnedSemaphorePermit) -> Self {
         let mut shares = Shares::new();
-        shares.push(Share::place(permit));
+        shares.push(Share::allowance(permit));
         Self(Some(Arc::new(Held {
             shares,
-            is_place: false,
+            is_allowance: false,
             admission: None,
         })))
     }

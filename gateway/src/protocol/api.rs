@@ -22,14 +22,14 @@ use kafka_protocol::protocol::StrBytes;
 use store_adapter::runtime::BoxFuture;
 
 use crate::protocol::admitted::Admitted;
-use crate::protocol::answer_budget::AnswerRoom;
 use crate::protocol::error_name;
+use crate::protocol::response_budget::ResponseReservation;
 use crate::protocol::turns::Turns;
 use crate::protocol::wire::fetch::FetchReply;
 use crate::protocol::wire::wide::Wide;
 
 /// First broker-to-broker version of AddPartitionsToTxn, which batches several transactions.
-pub(crate) const ADD_OF_BROKERS_FROM: i16 = 4;
+pub(crate) const ADD_PARTITIONS_BATCHED_FROM: i16 = 4;
 
 /// The outcome of the first stage.
 pub enum Staged<R> {
@@ -412,19 +412,26 @@ api_list!(define_messages);
 
 impl ApiResponse {
     /// Takes the response's share of the response memory budget. Keep it until the write completes.
-    pub fn take_room(&mut self) -> AnswerRoom {
-        self.room().map(std::mem::take).unwrap_or_default()
+    pub fn take_reservation(&mut self) -> ResponseReservation {
+        self.reservation_mut()
+            .map(std::mem::take)
+            .unwrap_or_default()
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn take_room(&mut self) -> ResponseReservation {
+        self.take_reservation()
     }
 
     /// Attaches a share of the response memory budget, if this type of response can hold one.
-    pub(crate) fn put_room(&mut self, room: AnswerRoom) {
-        if let Some(place) = self.room() {
-            *place = room;
+    pub(crate) fn set_reservation(&mut self, reservation: ResponseReservation) {
+        if let Some(field) = self.reservation_mut() {
+            *field = reservation;
         }
     }
 
     /// The field for that share. Only responses that can be large for a small request have one.
-    fn room(&mut self) -> Option<&mut AnswerRoom> {
+    fn reservation_mut(&mut self) -> Option<&mut ResponseReservation> {
         match self {
             Self::Fetch(reply) => Some(&mut reply.room),
             Self::Metadata(reply) => Some(&mut reply.room),

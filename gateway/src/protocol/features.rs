@@ -34,11 +34,11 @@ pub struct Features {
 impl Features {
     /// The features of this build, at the levels that the cluster has finalized.
     pub fn of(finalized: &FinalizedFeatures) -> Self {
-        Self::within(finalized, 1)
+        Self::with_group_max(finalized, 1)
     }
 
     /// Like `of`, for a broker whose configuration limits `group.version` to `group_max`.
-    pub(crate) fn within(finalized: &FinalizedFeatures, group_max: i16) -> Self {
+    pub(crate) fn with_group_max(finalized: &FinalizedFeatures, group_max: i16) -> Self {
         Self {
             table: vec![
                 Feature {
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_are_those_of_the_cluster_as_far_as_they_are_known() {
+    fn finalized_levels_are_clamped_to_the_supported_range() {
         for (level, known) in [(None, 0), (Some(0), 0), (Some(1), 1), (Some(9), 2)] {
             let level = level.map(|level| (TRANSACTION_VERSION.to_owned(), level));
             let finalized = FinalizedFeatures {

@@ -3,13 +3,13 @@
 //! connection. This module imports no other module of the crate.
 
 pub mod admitted;
-pub mod answer_budget;
 pub mod api;
 pub(crate) mod error_name;
 pub mod features;
 pub mod import;
 pub(crate) mod re2;
 pub mod request_budget;
+pub mod response_budget;
 pub mod sasl;
 pub mod scram;
 pub(crate) mod topic_error;

@@ -4,7 +4,7 @@
 //! quarter of the budget is a pool for frames of up to [`SMALL_MAX`] bytes; the rest is the large
 //! pool. When a pool is full, readers wait in FIFO order. One frame per pool may exceed the budget,
 //! so that partly read frames cannot deadlock waiting for each other's memory. *Huge* frames (see
-//! [`HUGE_PARTS`]) are outside the budget from the start, and are admitted one at a time.
+//! [`HUGE_DIVISOR`]) are outside the budget from the start, and are admitted one at a time.
 
 use std::io;
 use std::ops::BitOr;
@@ -15,16 +15,20 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::protocol::admitted::Admitted;
 
+// Released names.
+#[doc(hidden)]
+pub use self::PoolSet as Parts;
+
 /// Bytes per permit of the budget.
 const UNIT: usize = 1024;
 /// Largest frame that may use the small pool.
 const SMALL_MAX: usize = 64 * 1024;
 /// The small pool is the budget divided by this.
-const SMALL_PARTS: usize = 4;
+const SMALL_DIVISOR: usize = 4;
 /// A frame is huge if it exceeds both `SMALL_MAX` and the large pool divided by this.
-const HUGE_PARTS: usize = 4;
+const HUGE_DIVISOR: usize = 4;
 /// When memory is short, a partly read frame reserves this multiple of the bytes received so far.
-const STEP: usize = 4;
+const GROWTH_FACTOR: usize = 4;
 
 /// The budget; clones share it.
 #[derive(Debug, Clone)]
@@ -36,33 +40,33 @@ struct Inner {
     large: Pool,
     huge: Arc<Semaphore>,
     /// Number of waiting readers, per pool.
-    waiting: [AtomicUsize; PARTS],
+    waiting: [AtomicUsize; POOL_COUNT],
     /// Notified when a reader starts to wait.
-    wanted: Notify,
+    contention: Notify,
 }
 
 /// Identifies a pool. A reader waits for one pool, so releasing memory in another does not help it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-enum Part {
+enum PoolKind {
     Small,
     Large,
     Huge,
 }
 
 /// Number of pools, counting the single permit for huge frames as one.
-pub(crate) const PARTS: usize = 3;
+pub(crate) const POOL_COUNT: usize = 3;
 
 /// A set of pools.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Parts(u8);
+pub struct PoolSet(u8);
 
-impl Parts {
+impl PoolSet {
     #[cfg(test)]
     pub(crate) const ALL: Self = Self(0b111);
 
-    const fn of(part: Part) -> Self {
-        Self(1 << part as u8)
+    const fn of(kind: PoolKind) -> Self {
+        Self(1 << kind as u8)
     }
 
     /// Whether the two sets intersect.
@@ -71,8 +75,8 @@ impl Parts {
     }
 
     /// Whether the set contains each pool, in the order small, large, huge.
-    pub(crate) fn each(self) -> [bool; PARTS] {
-        [Part::Small, Part::Large, Part::Huge].map(|part| self.meets(Self::of(part)))
+    pub(crate) fn each(self) -> [bool; POOL_COUNT] {
+        [PoolKind::Small, PoolKind::Large, PoolKind::Huge].map(|kind| self.meets(Self::of(kind)))
     }
 
     pub(crate) fn bits(self) -> u8 {
@@ -84,7 +88,7 @@ impl Parts {
     }
 }
 
-impl BitOr for Parts {
+impl BitOr for PoolSet {
     type Output = Self;
 
     fn bitor(self, other: Self) -> Self {
@@ -94,11 +98,11 @@ impl BitOr for Parts {
 
 #[derive(Debug)]
 struct Pool {
-    part: Part,
+    kind: PoolKind,
     units: Arc<Semaphore>,
     total: usize,
     /// A single permit to exceed the budget. Its holder reads the rest of its frame uncounted.
-    beyond: Arc<Semaphore>,
+    over_budget: Arc<Semaphore>,
 }
 
 /// Memory reserved for a frame.
@@ -106,18 +110,18 @@ struct Pool {
 pub(crate) struct Share {
     _permit: OwnedSemaphorePermit,
     /// The pool that it belongs to; empty for a connection's own allowance.
-    parts: Parts,
+    pools: PoolSet,
     /// Whether it covers the whole frame, however many bytes were requested.
-    pub(crate) whole: bool,
+    pub(crate) covers_frame: bool,
 }
 
 impl Pool {
-    fn new(part: Part, total: usize) -> Self {
+    fn new(kind: PoolKind, total: usize) -> Self {
         Self {
-            part,
+            kind,
             units: Arc::new(Semaphore::new(total)),
             total,
-            beyond: Arc::new(Semaphore::new(1)),
+            over_budget: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -132,55 +136,55 @@ impl Pool {
     fn try_take(&self, bytes: usize) -> Option<Share> {
         let units = Arc::clone(&self.units);
         let permit = units.try_acquire_many_owned(self.units(bytes)).ok()?;
-        Some(Share::of(Parts::of(self.part), permit, false))
+        Some(Share::of(PoolSet::of(self.kind), permit, false))
     }
 
     async fn take(&self, bytes: usize) -> io::Result<Share> {
         let units = Arc::clone(&self.units);
-        let parts = Parts::of(self.part);
+        let pools = PoolSet::of(self.kind);
         tokio::select! {
             biased;
-            permit = units.acquire_many_owned(self.units(bytes)) => share(parts, permit, false),
-            permit = Arc::clone(&self.beyond).acquire_owned() => share(parts, permit, true),
+            permit = units.acquire_many_owned(self.units(bytes)) => share(pools, permit, false),
+            permit = Arc::clone(&self.over_budget).acquire_owned() => share(pools, permit, true),
         }
     }
 }
 
 impl Share {
-    fn of(parts: Parts, permit: OwnedSemaphorePermit, whole: bool) -> Self {
+    fn of(pools: PoolSet, permit: OwnedSemaphorePermit, covers_frame: bool) -> Self {
         Self {
             _permit: permit,
-            parts,
-            whole,
+            pools,
+            covers_frame,
         }
     }
 
     /// A connection's own allowance, which is outside the shared budget.
-    pub(crate) fn place(permit: OwnedSemaphorePermit) -> Self {
-        Self::of(Parts::default(), permit, true)
+    pub(crate) fn allowance(permit: OwnedSemaphorePermit) -> Self {
+        Self::of(PoolSet::default(), permit, true)
     }
 }
 
 fn share<E>(
-    parts: Parts,
+    pools: PoolSet,
     permit: Result<OwnedSemaphorePermit, E>,
-    whole: bool,
+    covers_frame: bool,
 ) -> io::Result<Share> {
     let permit = permit.map_err(|_| io::Error::other("the request memory budget is closed"))?;
-    Ok(Share::of(parts, permit, whole))
+    Ok(Share::of(pools, permit, covers_frame))
 }
 
 impl ByteBudget {
     /// A budget of `bytes`, at least two units of 1 KiB.
     pub fn new(bytes: usize) -> Self {
         let total = (bytes / UNIT).clamp(2, Semaphore::MAX_PERMITS);
-        let small = (total / SMALL_PARTS).max(1);
+        let small = (total / SMALL_DIVISOR).max(1);
         Self(Arc::new(Inner {
-            small: Pool::new(Part::Small, small),
-            large: Pool::new(Part::Large, total - small),
+            small: Pool::new(PoolKind::Small, small),
+            large: Pool::new(PoolKind::Large, total - small),
             huge: Arc::new(Semaphore::new(1)),
-            waiting: <[AtomicUsize; PARTS]>::default(),
-            wanted: Notify::new(),
+            waiting: <[AtomicUsize; POOL_COUNT]>::default(),
+            contention: Notify::new(),
         }))
     }
 
@@ -190,73 +194,73 @@ impl ByteBudget {
     }
 
     /// The pools that readers are waiting for.
-    pub fn contended(&self) -> Parts {
-        let parts = [Part::Small, Part::Large, Part::Huge];
-        let wanted = parts.into_iter().zip(&self.0.waiting);
+    pub fn contended(&self) -> PoolSet {
+        let pools = [PoolKind::Small, PoolKind::Large, PoolKind::Huge];
+        let wanted = pools.into_iter().zip(&self.0.waiting);
         let wanted = wanted.filter(|(_, waiting)| waiting.load(Ordering::Relaxed) > 0);
-        wanted.fold(Parts::default(), |all, (part, _)| all | Parts::of(part))
+        wanted.fold(PoolSet::default(), |all, (kind, _)| all | PoolSet::of(kind))
     }
 
     /// Completes when a reader is waiting for one of the pools in `held`.
-    pub(crate) async fn wanted(&self, held: Parts) {
+    pub(crate) async fn wait_for_contention(&self, held: PoolSet) {
         loop {
             // Subscribe before the check, so that a notification between the two is not missed.
-            let wanted = self.0.wanted.notified();
+            let notified = self.0.contention.notified();
             if self.contended().meets(held) {
                 return;
             }
-            wanted.await;
+            notified.await;
         }
     }
 
-    /// How many bytes in total to reserve for a frame of `end` bytes, of which `len` have arrived.
-    /// The whole frame if it is small or huge, if half the large pool would stay free, or if the
-    /// connection has already sent a frame of about that size (`last`). Otherwise the reservation
-    /// grows with `len`, so that a client cannot hold much memory without sending data.
-    pub(crate) fn step(&self, end: usize, len: usize, last: usize) -> usize {
-        if self.is_huge(end) || end <= SMALL_MAX || end / 2 <= last {
-            return end;
+    /// How many bytes in total to reserve for a frame of `frame_len` bytes, of which `len` have
+    /// arrived. The whole frame if it is small or huge, if half the large pool would stay free, or
+    /// if the connection has already sent a frame of about that size (`last`). Otherwise the
+    /// reservation grows with `len`, so that a client cannot hold much memory without sending data.
+    pub(crate) fn reservation_size(&self, frame_len: usize, len: usize, last: usize) -> usize {
+        if self.is_huge(frame_len) || frame_len <= SMALL_MAX || frame_len / 2 <= last {
+            return frame_len;
         }
         let large = &self.0.large;
         let free = large.units.available_permits() * UNIT;
-        if free.saturating_sub(end) >= large.total * UNIT / 2 {
-            return end;
+        if free.saturating_sub(frame_len) >= large.total * UNIT / 2 {
+            return frame_len;
         }
-        len.saturating_mul(STEP).min(end)
+        len.saturating_mul(GROWTH_FACTOR).min(frame_len)
     }
 
-    /// Reserves `bytes` for a frame of `end` bytes, if they are free.
-    pub(crate) fn try_take(&self, end: usize, bytes: usize) -> Option<Share> {
-        if self.is_huge(end) {
+    /// Reserves `bytes` for a frame of `frame_len` bytes, if they are free.
+    pub(crate) fn try_take(&self, frame_len: usize, bytes: usize) -> Option<Share> {
+        if self.is_huge(frame_len) {
             let permit = Arc::clone(&self.0.huge).try_acquire_owned().ok()?;
-            return Some(Share::of(Parts::of(Part::Huge), permit, true));
+            return Some(Share::of(PoolSet::of(PoolKind::Huge), permit, true));
         }
-        let small = (end <= SMALL_MAX).then(|| self.0.small.try_take(bytes));
+        let small = (frame_len <= SMALL_MAX).then(|| self.0.small.try_take(bytes));
         small.flatten().or_else(|| self.0.large.try_take(bytes))
     }
 
-    /// Waits for `bytes` for a frame of `end` bytes, or for the permit to exceed the budget. Cancel
-    /// safe.
+    /// Waits for `bytes` for a frame of `frame_len` bytes, or for the permit to exceed the budget.
+    /// Cancel safe.
     ///
     /// # Errors
     /// Only if a semaphore is closed, which does not happen while the process runs.
-    pub(crate) async fn take(&self, end: usize, bytes: usize) -> io::Result<Share> {
-        if self.is_huge(end) {
-            let _waiting = Waiting::new(&self.0, Part::Huge);
+    pub(crate) async fn take(&self, frame_len: usize, bytes: usize) -> io::Result<Share> {
+        if self.is_huge(frame_len) {
+            let _waiting = Waiting::new(&self.0, PoolKind::Huge);
             let permit = Arc::clone(&self.0.huge).acquire_owned().await;
-            return share(Parts::of(Part::Huge), permit, true);
+            return share(PoolSet::of(PoolKind::Huge), permit, true);
         }
-        let pool = if end <= SMALL_MAX {
+        let pool = if frame_len <= SMALL_MAX {
             &self.0.small
         } else {
             &self.0.large
         };
-        let _waiting = Waiting::new(&self.0, pool.part);
+        let _waiting = Waiting::new(&self.0, pool.kind);
         pool.take(bytes).await
     }
 
-    fn is_huge(&self, end: usize) -> bool {
-        end > SMALL_MAX.max(self.0.large.total / HUGE_PARTS * UNIT)
+    fn is_huge(&self, frame_len: usize) -> bool {
+        frame_len > SMALL_MAX.max(self.0.large.total / HUGE_DIVISOR * UNIT)
     }
 }
 
@@ -264,14 +268,14 @@ impl ByteBudget {
 struct Waiting<'a>(&'a AtomicUsize);
 
 impl<'a> Waiting<'a> {
-    fn new(budget: &'a Inner, part: Part) -> Self {
-        let waiting = match part {
-            Part::Small => &budget.waiting[0],
-            Part::Large => &budget.waiting[1],
-            Part::Huge => &budget.waiting[2],
+    fn new(budget: &'a Inner, kind: PoolKind) -> Self {
+        let waiting = match kind {
+            PoolKind::Small => &budget.waiting[0],
+            PoolKind::Large => &budget.waiting[1],
+            PoolKind::Huge => &budget.waiting[2],
         };
         waiting.fetch_add(1, Ordering::Relaxed);
-        budget.wanted.notify_waiters();
+        budget.contention.notify_waiters();
         Self(waiting)
     }
 }
@@ -288,14 +292,14 @@ pub struct Admission {
     /// The budget shared by all connections.
     pub(crate) budget: ByteBudget,
     /// The connection's own allowance: one small request, outside the shared budget.
-    pub(crate) place: Arc<Semaphore>,
+    pub(crate) allowance: Arc<Semaphore>,
 }
 
 impl Admission {
     /// For a new connection.
     pub(crate) fn new(budget: ByteBudget) -> Arc<Self> {
-        let place = Arc::new(Semaphore::new(1));
-        Arc::new(Self { budget, place })
+        let allowance = Arc::new(Semaphore::new(1));
+        Arc::new(Self { budget, allowance })
     }
 
     /// Wraps a buffer's shares in the handle that its requests hold.
@@ -310,21 +314,21 @@ impl Admission {
     /// Only if a semaphore is closed, which does not happen while the process runs.
     pub(crate) async fn admit(self: &Arc<Self>, bytes: usize) -> io::Result<Admitted> {
         let free = self.budget.try_take(bytes, bytes);
-        let (share, is_place) = if let Some(share) = free {
+        let (share, is_allowance) = if let Some(share) = free {
             (share, false)
-        } else if let Ok(permit) = Arc::clone(&self.place).try_acquire_owned() {
-            (Share::place(permit), true)
+        } else if let Ok(permit) = Arc::clone(&self.allowance).try_acquire_owned() {
+            (Share::allowance(permit), true)
         } else {
             tokio::select! {
                 biased;
                 taken = self.budget.take(bytes, bytes) => (taken?, false),
-                place = Arc::clone(&self.place).acquire_owned() => {
-                    (share(Parts::default(), place, true)?, true)
+                allowance = Arc::clone(&self.allowance).acquire_owned() => {
+                    (share(PoolSet::default(), allowance, true)?, true)
                 }
             }
         };
         let shares = Shares::from_iter([share]);
-        Ok(Admitted::new(shares, is_place, Arc::clone(self)))
+        Ok(Admitted::new(shares, is_allowance, Arc::clone(self)))
     }
 }
 
@@ -332,9 +336,9 @@ impl Admission {
 pub(crate) type Shares = smallvec::SmallVec<[Share; 2]>;
 
 /// The pools that these shares belong to.
-pub(crate) fn parts(shares: &[Share]) -> Parts {
-    let each = shares.iter().map(|share| share.parts);
-    each.fold(Parts::default(), Parts::bitor)
+pub(crate) fn pools(shares: &[Share]) -> PoolSet {
+    let each = shares.iter().map(|share| share.pools);
+    each.fold(PoolSet::default(), PoolSet::bitor)
 }
 
 #[cfg(test)]
@@ -367,71 +371,95 @@ mod tests {
     }
 
     #[test]
-    fn with_little_left_only_what_was_earned_is_taken() {
+    fn reservation_grows_with_received_bytes_when_memory_is_short() {
         let budget = ByteBudget::new(16 * MIB);
-        assert_eq!(budget.step(2 * MIB, 4 * KIB, 0), 2 * MIB, "there is plenty");
-        let held = budget.try_take(2 * MIB, 6 * MIB).unwrap();
-        assert_eq!(budget.step(2 * MIB, 4 * KIB, 0), 16 * KIB);
-        assert_eq!(budget.step(2 * MIB, 16 * KIB, 0), 64 * KIB);
-        assert_eq!(budget.step(2 * MIB, MIB, 0), 2 * MIB);
         assert_eq!(
-            budget.step(2 * MIB, 4 * KIB, MIB),
+            budget.reservation_size(2 * MIB, 4 * KIB, 0),
+            2 * MIB,
+            "there is plenty"
+        );
+        let held = budget.try_take(2 * MIB, 6 * MIB).unwrap();
+        assert_eq!(budget.reservation_size(2 * MIB, 4 * KIB, 0), 16 * KIB);
+        assert_eq!(budget.reservation_size(2 * MIB, 16 * KIB, 0), 64 * KIB);
+        assert_eq!(budget.reservation_size(2 * MIB, MIB, 0), 2 * MIB);
+        assert_eq!(
+            budget.reservation_size(2 * MIB, 4 * KIB, MIB),
             2 * MIB,
             "the connection already sent a frame of about that size"
         );
-        assert_eq!(budget.step(SMALL_MAX, 4 * KIB, 0), SMALL_MAX);
+        assert_eq!(budget.reservation_size(SMALL_MAX, 4 * KIB, 0), SMALL_MAX);
         drop(held);
     }
 
     #[test]
-    fn one_frame_goes_beyond_and_one_huge_frame_beside_it() {
+    fn full_pool_admits_one_more_frame_and_one_huge_frame() {
         let budget = ByteBudget::new(16 * MIB);
         let all = budget.try_take(MIB, 12 * MIB).unwrap();
         assert!(budget.try_take(MIB, MIB).is_none());
-        assert_eq!(budget.contended(), Parts::default());
-        let beyond = budget.take(MIB, MIB).now_or_never().unwrap().unwrap();
-        assert!(beyond.whole);
+        assert_eq!(budget.contended(), PoolSet::default());
+        let over_budget = budget.take(MIB, MIB).now_or_never().unwrap().unwrap();
+        assert!(over_budget.covers_frame);
         let mut second = Box::pin(budget.take(MIB, MIB));
         assert!(second.as_mut().now_or_never().is_none());
-        let large = Parts::of(Part::Large);
+        let large = PoolSet::of(PoolKind::Large);
         assert_eq!(budget.contended(), large);
-        assert_eq!(parts(std::slice::from_ref(&all)), large);
-        assert!(budget.wanted(large).now_or_never().is_some());
+        assert_eq!(pools(std::slice::from_ref(&all)), large);
+        assert!(budget.wait_for_contention(large).now_or_never().is_some());
         // A frame over 3 MiB is huge, and uses neither pool.
         let huge = budget.try_take(50 * MIB, 50 * MIB).unwrap();
-        assert!(huge.whole && budget.taken() == 12 * MIB);
+        assert!(huge.covers_frame && budget.taken() == 12 * MIB);
         assert!(budget.try_take(4 * MIB, 4 * MIB).is_none(), "one at a time");
-        assert!(budget.wanted(huge.parts).now_or_never().is_none());
-        drop(beyond);
-        assert!(second.now_or_never().unwrap().unwrap().whole);
-        assert_eq!(budget.contended(), Parts::default());
+        assert!(
+            budget
+                .wait_for_contention(huge.pools)
+                .now_or_never()
+                .is_none()
+        );
+        drop(over_budget);
+        assert!(second.now_or_never().unwrap().unwrap().covers_frame);
+        assert_eq!(budget.contended(), PoolSet::default());
         drop((all, huge));
         assert_eq!(budget.taken(), 0);
     }
 
     #[test]
-    fn who_waits_wants_only_what_is_of_use_to_it() {
+    fn waiting_reader_contends_only_for_its_own_pool() {
         let budget = ByteBudget::new(16 * MIB);
-        let (small, large) = (Parts::of(Part::Small), Parts::of(Part::Large));
+        let (small, large) = (PoolSet::of(PoolKind::Small), PoolSet::of(PoolKind::Large));
         let huge = budget.try_take(50 * MIB, 50 * MIB).unwrap();
         let mut second = Box::pin(budget.take(50 * MIB, 50 * MIB));
         assert!(second.as_mut().now_or_never().is_none());
-        assert!(budget.wanted(huge.parts).now_or_never().is_some());
-        assert!(budget.wanted(small | large).now_or_never().is_none());
-        assert!(budget.wanted(Parts::default()).now_or_never().is_none());
+        assert!(
+            budget
+                .wait_for_contention(huge.pools)
+                .now_or_never()
+                .is_some()
+        );
+        assert!(
+            budget
+                .wait_for_contention(small | large)
+                .now_or_never()
+                .is_none()
+        );
+        assert!(
+            budget
+                .wait_for_contention(PoolSet::default())
+                .now_or_never()
+                .is_none()
+        );
         assert_eq!(budget.contended().each(), [false, false, true]);
         drop(huge);
         let second = second.now_or_never().unwrap().unwrap();
-        assert_eq!(second.parts, Parts::of(Part::Huge));
+        assert_eq!(second.pools, PoolSet::of(PoolKind::Huge));
         // A small frame's share of the large pool belongs to that pool, where large frames wait.
         let all = budget.try_take(SMALL_MAX, 4 * MIB).unwrap();
         let more = budget.try_take(SMALL_MAX, MIB).unwrap();
-        assert_eq!((all.parts, more.parts), (small, large));
-        assert_eq!(parts(&[all, more]), small | large);
+        assert_eq!((all.pools, more.pools), (small, large));
+        assert_eq!(pools(&[all, more]), small | large);
     }
 
     #[test]
-    fn a_small_request_of_a_connection_waits_for_nobody_else() {
+    fn small_request_uses_connection_allowance_when_budget_is_full() {
         let budget = ByteBudget::new(MIB);
         let mut held = Vec::new();
         while let Some(share) = budget.try_take(SMALL_MAX, KIB) {
@@ -441,16 +469,16 @@ mod tests {
         let first = admission.admit(4 * KIB).now_or_never().unwrap().unwrap();
         let parked = first.parked().unwrap();
         // Other readers take the permit to exceed the budget.
-        let beyond = budget.take(SMALL_MAX, SMALL_MAX).now_or_never().unwrap();
-        assert!(beyond.unwrap().whole);
-        let beyond = budget.take(SMALL_MAX, SMALL_MAX).now_or_never().unwrap();
+        let over_budget = budget.take(SMALL_MAX, SMALL_MAX).now_or_never().unwrap();
+        assert!(over_budget.unwrap().covers_frame);
+        let over_budget = budget.take(SMALL_MAX, SMALL_MAX).now_or_never().unwrap();
         let mut second = Box::pin(admission.admit(4 * KIB));
         assert!(second.as_mut().now_or_never().is_none());
         drop(first);
         assert!(second.as_mut().now_or_never().is_none(), "still held");
         drop(parked);
         assert!(second.now_or_never().is_some());
-        drop((held, beyond));
+        drop((held, over_budget));
         assert_eq!(budget.taken(), 0);
     }
 }

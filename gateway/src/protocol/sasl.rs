@@ -85,8 +85,8 @@ fn plain(token: &str, passwords: &BTreeMap<String, String>) -> Option<Step> {
     // Digests hide the length of the password.
     let expected = passwords.get(user).map_or("", String::as_str);
     let [given, expected] = [password, expected].map(|it| Scram::Sha256.hash(it.as_bytes()));
-    let is_right = bool::from(given.ct_eq(&expected)) && !password.is_empty();
-    Some(if is_right && ["", user].contains(&acting_as) {
+    let is_valid = bool::from(given.ct_eq(&expected)) && !password.is_empty();
+    Some(if is_valid && ["", user].contains(&acting_as) {
         Step::Done(user.to_owned(), String::new())
     } else {
         Step::Failed(user.to_owned())
@@ -121,7 +121,7 @@ fn challenge(
         .split_once(',')?;
     let mut fields = bare.split(',');
     let name = fields.next()?.strip_prefix("n=")?;
-    let theirs = fields
+    let client_nonce = fields
         .next()?
         .strip_prefix("r=")
         .filter(|it| !it.is_empty())?;
@@ -133,14 +133,15 @@ fn challenge(
     let known = Credential::find(credentials, &user, scram.name());
     let (salt, iterations) = known.map_or(decoy, |it| (it.salt.clone(), it.iterations));
     let text = format!(
-        "r={theirs}{nonce},s={},i={iterations}",
+        "r={client_nonce}{nonce},s={},i={iterations}",
         STANDARD.encode(salt)
     );
     let header = STANDARD.encode(token.strip_suffix(bare)?);
     let challenged = Challenged {
         user,
         // librdkafka before 2.6.1 repeats its own nonce.
-        expected: ["", theirs].map(|again| format!("c={header},r={again}{theirs}{nonce},")),
+        expected: ["", client_nonce]
+            .map(|again| format!("c={header},r={again}{client_nonce}{nonce},")),
         messages: format!("{bare},{text}"),
     };
     Some((challenged, text))
@@ -155,8 +156,8 @@ impl Challenged {
         let unknown = Credential::default();
         let known = Credential::find(credentials, &self.user, scram.name()).unwrap_or(&unknown);
         let client_key = scram.mask(&proof, &known.stored_key, &messages);
-        let is_right = bool::from(scram.hash(&client_key).ct_eq(&known.stored_key));
-        if !is_right || !self.expected.iter().any(|it| token.starts_with(it)) {
+        let is_valid = bool::from(scram.hash(&client_key).ct_eq(&known.stored_key));
+        if !is_valid || !self.expected.iter().any(|it| token.starts_with(it)) {
             return Step::Failed(self.user);
         }
         let signature = STANDARD.encode(scram.sign(&known.server_key, &messages));
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_right_proof_needs_the_right_nonce() {
+    fn valid_proof_with_the_wrong_nonce_fails() {
         let own = "rOprNGfwEbeRWgbNEkqO";
         for (nonce, is_done) in [
             (format!("{own}{own}{NONCE}"), true),

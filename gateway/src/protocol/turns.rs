@@ -38,9 +38,9 @@ pub(crate) type Keys = SmallVec<[Key; 3]>;
 /// The keys that are locked on a connection. At most one request holds each.
 #[derive(Debug)]
 pub struct Turns {
-    taken: watch::Sender<BTreeSet<Key>>,
+    locked: watch::Sender<BTreeSet<Key>>,
     /// Cancelled when the connection ends.
-    over: CancellationToken,
+    closed: CancellationToken,
 }
 
 impl Default for Turns {
@@ -50,18 +50,18 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// For a connection that ends when `over` is cancelled. Requests that are still waiting then
+    /// For a connection that ends when `closed` is cancelled. Requests that are still waiting then
     /// are dropped: a turn can last as long as a disk write, and no response could be sent.
-    pub fn of(over: CancellationToken) -> Self {
-        let taken = watch::channel(BTreeSet::new()).0;
-        Self { taken, over }
+    pub fn of(closed: CancellationToken) -> Self {
+        let locked = watch::channel(BTreeSet::new()).0;
+        Self { locked, closed }
     }
 
     /// Waits until no key is locked.
     ///
     /// # Errors
     /// If the connection ends first.
-    pub(crate) async fn none(&self) -> Result<(), CloseReason> {
+    pub(crate) async fn wait_idle(&self) -> Result<(), CloseReason> {
         self.until(BTreeSet::is_empty).await
     }
 
@@ -69,24 +69,27 @@ impl Turns {
     ///
     /// # Errors
     /// If the connection ends first.
-    pub(crate) async fn free(&self, keys: impl FnOnce() -> Keys) -> Result<(), CloseReason> {
-        if self.taken.borrow().is_empty() {
+    pub(crate) async fn wait_unlocked(
+        &self,
+        keys: impl FnOnce() -> Keys,
+    ) -> Result<(), CloseReason> {
+        if self.locked.borrow().is_empty() {
             return Ok(());
         }
         let keys = keys();
-        self.until(|taken| keys.iter().all(|key| !taken.contains(key)))
+        self.until(|locked| keys.iter().all(|key| !locked.contains(key)))
             .await
     }
 
     async fn until(&self, is_reached: impl Fn(&BTreeSet<Key>) -> bool) -> Result<(), CloseReason> {
-        if is_reached(&self.taken.borrow()) {
+        if is_reached(&self.locked.borrow()) {
             return Ok(());
         }
-        let mut taken = self.taken.subscribe();
+        let mut locked = self.locked.subscribe();
         tokio::select! {
             biased;
-            () = self.over.cancelled() => Err(CloseReason::Over),
-            reached = taken.wait_for(|taken| is_reached(taken)) => {
+            () = self.closed.cancelled() => Err(CloseReason::Over),
+            reached = locked.wait_for(|locked| is_reached(locked)) => {
                 // `self` owns the sender, so the channel cannot close.
                 debug_assert!(reached.is_ok(), "closed");
                 Ok(())
@@ -104,10 +107,10 @@ pub(crate) struct Turn {
 
 impl Turn {
     /// Locks `keys`, which must be free.
-    pub(crate) fn take(connection: &Arc<ConnectionContext>, keys: Keys) -> Self {
-        connection.turns.taken.send_modify(|taken| {
+    pub(crate) fn lock(connection: &Arc<ConnectionContext>, keys: Keys) -> Self {
+        connection.turns.locked.send_modify(|locked| {
             for key in &keys {
-                let fresh = taken.insert(key.clone());
+                let fresh = locked.insert(key.clone());
                 debug_assert!(fresh, "{key:?} is already locked");
             }
         });
@@ -121,37 +124,37 @@ impl Turn {
     ///
     /// # Errors
     /// If the connection ends first.
-    pub(crate) async fn next(
+    pub(crate) async fn acquire(
         connection: &Arc<ConnectionContext>,
         keys: Keys,
     ) -> Result<Self, CloseReason> {
-        connection.turns.free(|| keys.clone()).await?;
-        Ok(Self::take(connection, keys))
+        connection.turns.wait_unlocked(|| keys.clone()).await?;
+        Ok(Self::lock(connection, keys))
     }
 
     /// Holds the turn and the request's memory share (`admitted`) until the response is ready. The
     /// second stage runs in its own task, so it completes even if the client disconnects.
-    pub(crate) fn keep(
+    pub(crate) fn hold_until_response(
         self,
         runtime: &dyn Runtime,
         admitted: Admitted,
         staged: Staged<ApiResponse>,
     ) -> Staged<ApiResponse> {
-        let answer = match staged {
-            Staged::Later(answer) => answer,
-            settled => return settled,
+        let response = match staged {
+            Staged::Later(response) => response,
+            other => return other,
         };
-        let (settled, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let task = async move {
-            let answer = AssertUnwindSafe(answer).catch_unwind().await;
+            let response = AssertUnwindSafe(response).catch_unwind().await;
             drop((self, admitted));
             // The connection may have closed.
-            settled.send(answer).unwrap_or_default();
+            sender.send(response).unwrap_or_default();
         };
         drop(runtime.spawn("settle", Box::pin(task)));
         Staged::Later(Box::pin(async move {
-            match answered.await {
-                Ok(Ok(answer)) => answer,
+            match receiver.await {
+                Ok(Ok(response)) => response,
                 Ok(Err(panic)) => resume_unwind(panic),
                 // The task was dropped: the process is shutting down.
                 Err(_) => std::future::pending().await,
@@ -162,9 +165,9 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.connection.turns.taken.send_modify(|taken| {
+        self.connection.turns.locked.send_modify(|locked| {
             for key in &self.keys {
-                taken.remove(key);
+                locked.remove(key);
             }
         });
     }
@@ -180,14 +183,14 @@ mod tests {
     use super::*;
     use crate::layers::rescue::second_stage;
 
-    fn connection(over: &CancellationToken) -> Arc<ConnectionContext> {
+    fn connection(closed: &CancellationToken) -> Arc<ConnectionContext> {
         Arc::new(ConnectionContext {
             id: 1,
             peer: None,
             local: None,
             listener: 0,
             software: OnceLock::new(),
-            turns: Turns::of(over.clone()),
+            turns: Turns::of(closed.clone()),
         })
     }
 
@@ -196,53 +199,59 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_ordered_is_settled_without_its_connection() {
+    async fn ordered_request_completes_after_its_response_is_dropped() {
         let connection = connection(&CancellationToken::new());
-        let turn = Turn::next(&connection, keys()).await.unwrap();
-        let (go, goes) = oneshot::channel();
+        let turn = Turn::acquire(&connection, keys()).await.unwrap();
+        let (release, released) = oneshot::channel();
         let (done, is_done) = oneshot::channel();
-        let answer = Box::pin(async move {
-            goes.await.unwrap();
+        let response = Box::pin(async move {
+            released.await.unwrap();
             done.send(()).unwrap();
             ApiResponse::Heartbeat(Box::default())
         });
         let runtime = Env::real().runtime;
-        drop(turn.keep(&*runtime, Admitted::default(), Staged::Later(answer)));
-        assert!(connection.turns.free(keys).now_or_never().is_none());
-        go.send(()).unwrap();
+        drop(turn.hold_until_response(&*runtime, Admitted::default(), Staged::Later(response)));
+        assert!(
+            connection
+                .turns
+                .wait_unlocked(keys)
+                .now_or_never()
+                .is_none()
+        );
+        release.send(()).unwrap();
         is_done.await.unwrap();
-        connection.turns.free(keys).await.unwrap();
+        connection.turns.wait_unlocked(keys).await.unwrap();
     }
 
     #[tokio::test]
-    async fn who_waits_for_a_turn_gives_up_when_the_connection_is_over() {
-        let over = CancellationToken::new();
-        let connection = connection(&over);
-        let turn = Turn::next(&connection, keys()).await.unwrap();
-        let mut next = Box::pin(Turn::next(&connection, keys()));
+    async fn waiting_for_a_turn_fails_when_the_connection_closes() {
+        let closed = CancellationToken::new();
+        let connection = connection(&closed);
+        let turn = Turn::acquire(&connection, keys()).await.unwrap();
+        let mut next = Box::pin(Turn::acquire(&connection, keys()));
         assert!(next.as_mut().now_or_never().is_none());
-        over.cancel();
+        closed.cancel();
         assert_eq!(next.await.unwrap_err(), CloseReason::Over);
-        assert_eq!(connection.turns.none().await, Err(CloseReason::Over));
+        assert_eq!(connection.turns.wait_idle().await, Err(CloseReason::Over));
         drop(turn);
-        connection.turns.none().await.unwrap();
+        connection.turns.wait_idle().await.unwrap();
     }
 
     #[tokio::test]
-    async fn a_panic_reaches_who_waits_and_gives_the_turn_back() {
+    async fn panic_propagates_to_the_caller_and_releases_the_turn() {
         let connection = connection(&CancellationToken::new());
-        let turn = Turn::next(&connection, keys()).await.unwrap();
+        let turn = Turn::acquire(&connection, keys()).await.unwrap();
         let panics = Box::pin(async {
             let lazy: fn() -> ApiResponse = || panic!("a defect");
             lazy()
         });
         let runtime = Env::real().runtime;
-        let kept = turn.keep(&*runtime, Admitted::default(), Staged::Later(panics));
-        let Staged::Later(mut answer) = kept else {
+        let kept = turn.hold_until_response(&*runtime, Admitted::default(), Staged::Later(panics));
+        let Staged::Later(mut response) = kept else {
             panic!("{kept:?}");
         };
-        let answered = second_stage(&mut answer).await;
-        assert_eq!(answered.unwrap_err(), CloseReason::Internal);
-        connection.turns.none().await.unwrap();
+        let result = second_stage(&mut response).await;
+        assert_eq!(result.unwrap_err(), CloseReason::Internal);
+        connection.turns.wait_idle().await.unwrap();
     }
 }

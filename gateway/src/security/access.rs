@@ -50,7 +50,8 @@ impl Restricted {
         let security = &self.security;
         security.metrics.denied(resource);
         let (now, what) = (security.clock.monotonic(), "many requests were denied");
-        if (security.denials).within(now, LOG_LINES, (what, "authorization_denials")) {
+        if (security.denial_log_limit).allows_up_to(now, LOG_LINES, (what, "authorization_denials"))
+        {
             tracing::warn!(
                 principal = self.principal.as_deref(),
                 peer = self.peer.map(tracing::field::display),
@@ -68,56 +69,57 @@ impl Access {
     }
 
     /// Checks without logging or counting a denial: for filters, and the first of two alternatives.
-    pub(crate) fn has(&self, operation: Operation, resource: Resource, name: &str) -> bool {
+    pub(crate) fn allows(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         let Some(it) = &self.0 else { return true };
         let decide = |client| it.acls.decide(client, operation, (resource, name));
         (it.client()).is_some_and(|client| decide(client).unwrap_or(it.allows_unlisted))
     }
 
     /// Checks a permission, and logs and counts a denial.
-    pub(crate) fn may(&self, operation: Operation, resource: Resource, name: &str) -> bool {
-        let is_allowed = self.has(operation, resource, name);
+    pub(crate) fn authorize(&self, operation: Operation, resource: Resource, name: &str) -> bool {
+        let is_allowed = self.allows(operation, resource, name);
         if let (false, Some(it)) = (is_allowed, &self.0) {
             it.report(operation, resource, name);
         }
         is_allowed
     }
 
-    pub(crate) fn has_on_cluster(&self, operation: Operation) -> bool {
-        self.has(operation, Resource::Cluster, CLUSTER)
+    pub(crate) fn allows_on_cluster(&self, operation: Operation) -> bool {
+        self.allows(operation, Resource::Cluster, CLUSTER)
     }
 
-    pub(crate) fn may_on_cluster(&self, operation: Operation) -> bool {
-        self.may(operation, Resource::Cluster, CLUSTER)
+    pub(crate) fn authorize_cluster(&self, operation: Operation) -> bool {
+        self.authorize(operation, Resource::Cluster, CLUSTER)
     }
 
     pub(crate) fn can_create(&self, topic: &str) -> bool {
-        self.has_on_cluster(Operation::Create)
-            || self.has(Operation::Create, Resource::Topic, topic)
+        self.allows_on_cluster(Operation::Create)
+            || self.allows(Operation::Create, Resource::Topic, topic)
     }
 
-    pub(crate) fn may_create(&self, topic: &str) -> bool {
-        self.can_create(topic) || self.may(Operation::Create, Resource::Topic, topic)
+    pub(crate) fn authorize_create(&self, topic: &str) -> bool {
+        self.can_create(topic) || self.authorize(Operation::Create, Resource::Topic, topic)
     }
 
     /// Whether the principal may write markers and manage mirror topics.
-    pub(crate) fn may_administer(&self) -> bool {
-        self.has_on_cluster(Operation::ClusterAction) || self.may_on_cluster(Operation::Alter)
+    pub(crate) fn authorize_admin(&self) -> bool {
+        self.allows_on_cluster(Operation::ClusterAction) || self.authorize_cluster(Operation::Alter)
     }
 
     pub(crate) fn can_write_some_topic(&self) -> bool {
         let Some(it) = &self.0 else { return true };
         let (write, topic) = (Operation::Write, Resource::Topic);
         // No topic has this name, so only wildcards and `allows_unlisted` apply to it.
-        self.has(write, topic, "\0")
+        self.allows(write, topic, "\0")
             || (it.client()).is_some_and(|client| it.acls.allow_some(client, write, topic))
     }
 
     /// Clears the denied operations from an authorized-operations bit field.
     pub(crate) fn operations(&self, bits: i32, resource: Resource, name: &str) -> i32 {
-        let is_hidden = resource == Resource::Cluster && !self.has_on_cluster(Operation::Describe);
+        let is_hidden =
+            resource == Resource::Cluster && !self.allows_on_cluster(Operation::Describe);
         let denied = Operation::ALL.iter();
-        let denied = denied.filter(|it| is_hidden || !self.has(**it, resource, name));
+        let denied = denied.filter(|it| is_hidden || !self.allows(**it, resource, name));
         denied.fold(bits, |bits, it| bits & !(1 << it.code()))
     }
 }

@@ -36,8 +36,8 @@ pub(crate) struct Security {
     /// Sessions by connection ID, only for listeners with TLS or SASL.
     sessions: RwLock<BTreeMap<u64, Arc<Mutex<Session>>>>,
     anonymous: Arc<str>,
-    failures: LogLimit,
-    denials: LogLimit,
+    failure_log_limit: LogLimit,
+    denial_log_limit: LogLimit,
 }
 
 /// Ends a session when it is dropped.
@@ -68,8 +68,8 @@ impl Security {
             clock,
             sessions: RwLock::default(),
             anonymous: ANONYMOUS.into(),
-            failures: LogLimit::default(),
-            denials: LogLimit::default(),
+            failure_log_limit: LogLimit::default(),
+            denial_log_limit: LogLimit::default(),
         }
     }
 
@@ -94,7 +94,7 @@ impl Security {
     }
 
     /// Counts and logs a failed authentication. `user` is the claimed name, or empty.
-    pub(crate) fn failed(
+    pub(crate) fn report_failure(
         &self,
         peer: Option<SocketAddr>,
         (mechanism, user): (&'static str, &str),
@@ -102,7 +102,8 @@ impl Security {
     ) {
         self.metrics.authenticated(mechanism, false);
         let (now, what) = (self.clock.monotonic(), "many authentications failed");
-        if (self.failures).within(now, LOG_LINES, (what, "authentication_failures")) {
+        if (self.failure_log_limit).allows_up_to(now, LOG_LINES, (what, "authentication_failures"))
+        {
             let principal = (!user.is_empty()).then(|| format!("User:{user:.200}"));
             let peer = peer.map(tracing::field::display);
             tracing::warn!(principal, peer, mechanism, reason, "authentication failed");

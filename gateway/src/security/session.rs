@@ -122,7 +122,7 @@ mod tests {
         lifetime: Some(Duration::from_secs(10)),
     };
 
-    fn sign_in(session: &mut Session, user: &str, second: u64) {
+    fn authenticate(session: &mut Session, user: &str, second: u64) {
         let passwords = ["a", "b"].map(|it| (it.to_owned(), "pw".to_owned()));
         let (token, users) = (format!("\0{user}\0pw"), (&passwords.into(), &[].into()));
         session.begin(Some(PLAIN), None);
@@ -137,26 +137,26 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_reaches_only_api_versions_and_sasl() {
+    fn unauthenticated_client_reaches_only_api_versions_and_sasl() {
         let mut session = Session::new(None);
         assert_eq!(admitted(&session, 0), [vec![18], vec![17]]);
         session.begin(Some(PLAIN), None);
         assert_eq!(admitted(&session, 0), [vec![], vec![36]]);
-        sign_in(&mut session, "c", 0);
+        authenticate(&mut session, "c", 0);
         assert_eq!(admitted(&session, 0), [[0; 0]; 2]);
         assert_eq!(session.principal(), None);
     }
 
     #[test]
-    fn a_session_expires_unless_its_own_user_renews_it() {
+    fn session_expires_unless_the_same_user_reauthenticates() {
         let mut session = Session::new(None);
-        sign_in(&mut session, "a", 0);
+        authenticate(&mut session, "a", 0);
         assert_eq!(admitted(&session, 9)[0].len(), 99);
         assert_eq!(admitted(&session, 10), [vec![], vec![17]]);
-        sign_in(&mut session, "a", 20);
+        authenticate(&mut session, "a", 20);
         assert_eq!(admitted(&session, 20)[0].len(), 100, "too soon to renew");
         assert_eq!(admitted(&session, 29)[0].len(), 99);
-        sign_in(&mut session, "b", 29);
+        authenticate(&mut session, "b", 29);
         assert_eq!(admitted(&session, 29), [[0; 0]; 2]);
     }
 }

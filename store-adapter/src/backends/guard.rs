@@ -3,13 +3,17 @@
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+// Released names.
+#[doc(hidden)]
+pub use self::is_catching_panics as panics_are_told;
+
 thread_local! {
     static DROPPING: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether a panic on this thread will be caught and logged by the caller, so that the panic hook
 /// should not report it as a bug.
-pub fn panics_are_told() -> bool {
+pub fn is_catching_panics() -> bool {
     DROPPING.get()
 }
 
@@ -18,7 +22,7 @@ pub fn panics_are_told() -> bool {
     not(feature = "sled"),
     allow(dead_code, reason = "nothing else is dropped so")
 )]
-pub(crate) fn dropped<T>(value: T) -> bool {
+pub(crate) fn try_drop<T>(value: T) -> bool {
     let before = DROPPING.replace(true);
     let dropped = catch_unwind(AssertUnwindSafe(|| drop(value))).is_ok();
     DROPPING.set(before);
@@ -32,20 +36,20 @@ mod tests {
 
     use super::*;
 
-    struct Breaks(Arc<AtomicBool>);
+    struct PanicsOnDrop(Arc<AtomicBool>);
 
-    impl Drop for Breaks {
+    impl Drop for PanicsOnDrop {
         fn drop(&mut self) {
-            self.0.store(panics_are_told(), Ordering::Relaxed);
+            self.0.store(is_catching_panics(), Ordering::Relaxed);
             panic!("as a database whose disk is gone");
         }
     }
 
     #[test]
-    fn a_panic_while_dropping_is_caught_and_known_to_be() {
-        let told = Arc::new(AtomicBool::new(false));
-        assert!(!dropped(Breaks(Arc::clone(&told))));
-        assert!(told.load(Ordering::Relaxed) && !panics_are_told());
-        assert!(dropped(5) && !panics_are_told());
+    fn panic_during_drop_is_caught_and_flagged() {
+        let was_catching = Arc::new(AtomicBool::new(false));
+        assert!(!try_drop(PanicsOnDrop(Arc::clone(&was_catching))));
+        assert!(was_catching.load(Ordering::Relaxed) && !is_catching_panics());
+        assert!(try_drop(5) && !is_catching_panics());
     }
 }

@@ -20,7 +20,7 @@ const OPS_MAX: usize = 16_384;
 const NAME_MAX: usize = 4096;
 
 /// A shard with a writer.
-pub(crate) trait Written {
+pub(crate) trait QueuedShard {
     /// The directory to report in errors.
     fn dir(id: ShardId) -> VolumePath;
     fn id(&self) -> ShardId;
@@ -28,8 +28,8 @@ pub(crate) trait Written {
 }
 
 /// Queues a command and waits for its outcome.
-pub(crate) async fn ask<T>(
-    shard: &impl Written,
+pub(crate) async fn call_writer<T>(
+    shard: &impl QueuedShard,
     command: impl FnOnce(Reply<T>) -> Command,
 ) -> Result<T, StoreError> {
     let (reply, outcome) = oneshot::channel();
@@ -50,9 +50,9 @@ impl fmt::Debug for Task {
 
 impl Task {
     /// Closes the shard and waits for the task to finish.
-    pub(crate) async fn end(self, shard: Option<Arc<impl Written>>) {
+    pub(crate) async fn close_and_join(self, shard: Option<Arc<impl QueuedShard>>) {
         if let Some(shard) = shard
-            && let Err(error) = ask(&*shard, Command::Close).await
+            && let Err(error) = call_writer(&*shard, Command::Close).await
         {
             tracing::debug!(shard = shard.id().0, %error, "the shard was already closed");
         }
@@ -61,7 +61,7 @@ impl Task {
 }
 
 /// Queues an atomic write on its logs' shard. Rejects a write that spans shards.
-pub(crate) fn submit<S: Written>(
+pub(crate) fn submit<S: QueuedShard>(
     ops: Vec<Op>,
     shard_of: impl Fn(LogId) -> Result<Arc<S>, StoreError>,
 ) -> Result<Commit, StoreError> {
@@ -84,9 +84,9 @@ pub(crate) fn submit<S: Written>(
 
 /// The shards that are open, being opened, or failed. Dropping it closes them.
 #[derive(Debug)]
-pub(crate) struct Shards<S: Written>(RwLock<BTreeMap<ShardId, Arc<S>>>);
+pub(crate) struct Shards<S: QueuedShard>(RwLock<BTreeMap<ShardId, Arc<S>>>);
 
-impl<S: Written> Shards<S> {
+impl<S: QueuedShard> Shards<S> {
     pub(crate) fn new() -> Self {
         Self(RwLock::default())
     }
@@ -130,7 +130,7 @@ impl<S: Written> Shards<S> {
         if name.len() > NAME_MAX {
             return Err(StoreError::Unsupported("the topic name is too long"));
         }
-        ask(&*self.get(shard)?, |reply| {
+        call_writer(&*self.get(shard)?, |reply| {
             Command::Create(id, name.to_owned(), reply)
         })
         .await
@@ -139,13 +139,13 @@ impl<S: Written> Shards<S> {
     pub(crate) async fn delete(&self, topic: Uuid) -> Result<(), StoreError> {
         let shards: Vec<Arc<S>> = self.0.read().values().cloned().collect();
         for shard in shards {
-            ask(&*shard, |reply| Command::Delete(topic, reply)).await?;
+            call_writer(&*shard, |reply| Command::Delete(topic, reply)).await?;
         }
         Ok(())
     }
 }
 
-impl<S: Written> Drop for Shards<S> {
+impl<S: QueuedShard> Drop for Shards<S> {
     fn drop(&mut self) {
         for shard in self.0.get_mut().values() {
             shard.queue().push(Command::Close(oneshot::channel().0));

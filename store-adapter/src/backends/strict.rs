@@ -14,19 +14,20 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
 
-use crate::backends::journal::queue::{Command, Queue, Queued, Reply, answer};
+use crate::backends::journal::queue::{Command, Queue, Queued, Reply, respond};
 use crate::backends::memory::MemoryStore;
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
 use crate::store::{
-    AtomicScope, Bounds, Caps, Commit, LogInfo, LogState, LogStore, Op, Passed, Piece, Rewrite,
-    Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, Wanted, read_and_pass,
+    AtomicScope, Bounds, Caps, Commit, FetchedBatch, LogInfo, LogState, LogStore, Op, Piece,
+    ReadParams, Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
+    fetch_by_reading,
 };
 
 /// Maximum number of commands in a group commit.
-const ROUND_COMMANDS: usize = 1024;
+const COMMIT_COMMANDS: usize = 1024;
 /// Bytes after which a commit takes no further command.
-const ROUND_BYTES: usize = 8 << 20;
+const COMMIT_BYTES: usize = 8 << 20;
 /// Limit on the queued bytes.
 const QUEUE_BYTES: usize = 64 << 20;
 
@@ -65,9 +66,9 @@ struct Shared {
     memory: MemoryStore,
     queue: Queue,
     /// Each log's end offset at its last read, which limits the next read.
-    seen: Mutex<BTreeMap<LogId, i64>>,
+    visible_ends: Mutex<BTreeMap<LogId, i64>>,
     /// For each write that a test asked to end in an unknown outcome, whether to apply it.
-    demands: Mutex<VecDeque<bool>>,
+    injected_faults: Mutex<VecDeque<bool>>,
     commits: AtomicU64,
 }
 
@@ -75,19 +76,19 @@ impl StrictStore {
     /// An empty store.
     pub fn new(env: Env, config: StrictConfig) -> Self {
         let memory = MemoryStore::with_max_append(config.max_append);
-        Self::on(env, config, memory)
+        Self::with_memory(env, config, memory)
     }
 
     /// A second handle on the same store, with no shard open yet. It simulates another broker.
     pub fn another_handle(&self) -> Self {
         let memory = self.shared.memory.another_handle();
-        Self::on(self.env.clone(), self.config.clone(), memory)
+        Self::with_memory(self.env.clone(), self.config.clone(), memory)
     }
 
-    /// Makes the next write fail with an unknown outcome; `happens` specifies whether it is
+    /// Makes the next write fail with an unknown outcome; `is_applied` specifies whether it is
     /// applied. Each call affects one more write.
-    pub fn leave_uncertain(&self, happens: bool) {
-        self.shared.demands.lock().push_back(happens);
+    pub fn leave_uncertain(&self, is_applied: bool) {
+        self.shared.injected_faults.lock().push_back(is_applied);
     }
 
     /// Commits of this handle so far.
@@ -95,12 +96,12 @@ impl StrictStore {
         self.shared.commits.load(Ordering::Relaxed)
     }
 
-    fn on(env: Env, config: StrictConfig, memory: MemoryStore) -> Self {
+    fn with_memory(env: Env, config: StrictConfig, memory: MemoryStore) -> Self {
         let shared = Arc::new(Shared {
             memory,
             queue: Queue::new(QUEUE_BYTES),
-            seen: Mutex::default(),
-            demands: Mutex::default(),
+            visible_ends: Mutex::default(),
+            injected_faults: Mutex::default(),
             commits: AtomicU64::new(0),
         });
         let writer = Writer {
@@ -108,7 +109,7 @@ impl StrictStore {
             config: config.clone(),
             shared: Arc::clone(&shared),
             failed: BTreeMap::new(),
-            groups: 0,
+            writes: 0,
         };
         // Ends with the handle.
         drop(env.runtime.spawn("strict-store", Box::pin(writer.run())));
@@ -119,7 +120,10 @@ impl StrictStore {
         }
     }
 
-    async fn ask<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, StoreError> {
+    async fn call_writer<T>(
+        &self,
+        command: impl FnOnce(Reply<T>) -> Command,
+    ) -> Result<T, StoreError> {
         let (reply, outcome) = oneshot::channel();
         self.shared.queue.push(command(reply));
         outcome
@@ -137,17 +141,17 @@ impl StrictStore {
     /// Limits `upto` to simulate a replica that has only the data committed before the previous
     /// read.
     fn lagging(&self, id: LogId, upto: i64) -> i64 {
-        let mut seen = self.shared.seen.lock();
+        let mut visible_ends = self.shared.visible_ends.lock();
         let caught_up = self.shared.memory.bounds(id).map(|bounds| bounds.end);
-        let lagging = caught_up.and_then(|end| seen.insert(id, end));
+        let lagging = caught_up.and_then(|end| visible_ends.insert(id, end));
         upto.min(lagging.unwrap_or(0))
     }
 }
 
 impl Drop for StrictStore {
     fn drop(&mut self) {
-        let gone = StoreError::Offline("the store is closed".to_owned());
-        self.shared.queue.close(&gone);
+        let closed = StoreError::Offline("the store is closed".to_owned());
+        self.shared.queue.close(&closed);
     }
 }
 
@@ -160,71 +164,71 @@ struct Writer {
     /// Per log, the number of the last command that must fail after an earlier failure (`INV-P3`).
     failed: BTreeMap<LogId, u64>,
     /// The number of writes attempted so far.
-    groups: u64,
+    writes: u64,
 }
 
-/// Whether a write reports its real outcome (`Told`) or an unknown one.
+/// Whether a write reports its real outcome (`Known`) or an unknown one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    Told,
-    Unknown { happens: bool },
+enum Outcome {
+    Known,
+    Unknown { is_applied: bool },
 }
 
 impl Writer {
     async fn run(mut self) {
         loop {
-            let taken = self.shared.queue.take(ROUND_COMMANDS, ROUND_BYTES).await;
+            let taken = self.shared.queue.take(COMMIT_COMMANDS, COMMIT_BYTES).await;
             let Some(last) = taken.last().map(|queued| queued.number) else {
                 return;
             };
             self.env.clock.sleep(self.config.commit).await;
             self.shared.commits.fetch_add(1, Ordering::Relaxed);
             for queued in taken {
-                self.decide(queued).await;
+                self.execute(queued).await;
             }
             self.failed.retain(|_, number| *number > last);
         }
     }
 
-    async fn decide(&mut self, queued: Queued) {
+    async fn execute(&mut self, queued: Queued) {
         let memory = &self.shared.memory;
         match queued.command {
             Command::Group(ops, reply) => {
-                let outcome = self.group(queued.number, ops).await;
-                answer(reply, outcome);
+                let outcome = self.write(queued.number, ops).await;
+                respond(reply, outcome);
             }
-            Command::Acquire(id, epoch, reply) => answer(reply, memory.acquire(id, epoch).await),
+            Command::Acquire(id, epoch, reply) => respond(reply, memory.acquire(id, epoch).await),
             // This store never queues these commands.
             Command::Create(.., reply)
             | Command::Roll(reply)
-            | Command::Keep(_, reply)
-            | Command::Join(_, reply) => {
-                answer(reply, Err(StoreError::NotFound));
+            | Command::Retain(_, reply)
+            | Command::ApplyMerge(_, reply) => {
+                respond(reply, Err(StoreError::NotFound));
             }
             Command::Delete(topic, reply) => {
                 let outcome = memory.delete(topic).await;
-                let mut seen = self.shared.seen.lock();
-                seen.retain(|id, _| id.topic != topic);
-                drop(seen);
-                answer(reply, outcome);
+                let mut visible_ends = self.shared.visible_ends.lock();
+                visible_ends.retain(|id, _| id.topic != topic);
+                drop(visible_ends);
+                respond(reply, outcome);
             }
             #[cfg(feature = "sled")]
-            Command::Replace(_, reply) => answer(reply, Err(StoreError::NotFound)),
-            Command::Close(reply) => answer(reply, memory.close().await),
+            Command::Replace(_, reply) => respond(reply, Err(StoreError::NotFound)),
+            Command::Close(reply) => respond(reply, memory.close().await),
         }
     }
 
-    async fn group(&mut self, number: u64, ops: Vec<Op>) -> Result<(), StoreError> {
+    async fn write(&mut self, number: u64, ops: Vec<Op>) -> Result<(), StoreError> {
         let Some(log) = ops.first().map(Op::log) else {
             return Ok(());
         };
         if self.failed.get(&log).is_some_and(|last| *last >= number) {
-            return Err(self.behind_a_failure(&ops));
+            return Err(self.error_after_failure(&ops));
         }
-        match self.fate() {
-            Fate::Told => self.shared.memory.submit(ops).await,
-            Fate::Unknown { happens } => {
-                if happens {
+        match self.next_outcome() {
+            Outcome::Known => self.shared.memory.submit(ops).await,
+            Outcome::Unknown { is_applied } => {
+                if is_applied {
                     // A rejected write is known not to be applied, so return its real error.
                     self.shared.memory.submit(ops).await?;
                 }
@@ -234,21 +238,21 @@ impl Writer {
         }
     }
 
-    fn fate(&mut self) -> Fate {
-        self.groups += 1;
-        if let Some(happens) = self.shared.demands.lock().pop_front() {
-            return Fate::Unknown { happens };
+    fn next_outcome(&mut self) -> Outcome {
+        self.writes += 1;
+        if let Some(is_applied) = self.shared.injected_faults.lock().pop_front() {
+            return Outcome::Unknown { is_applied };
         }
-        match self.groups.checked_rem(self.config.uncertain_every) {
-            Some(0) => Fate::Unknown {
-                happens: (self.groups / self.config.uncertain_every) % 2 == 1,
+        match self.writes.checked_rem(self.config.uncertain_every) {
+            Some(0) => Outcome::Unknown {
+                is_applied: (self.writes / self.config.uncertain_every) % 2 == 1,
             },
-            _ => Fate::Told,
+            _ => Outcome::Known,
         }
     }
 
     /// The error for a write that was queued after one with an unknown outcome.
-    fn behind_a_failure(&self, ops: &[Op]) -> StoreError {
+    fn error_after_failure(&self, ops: &[Op]) -> StoreError {
         for op in ops {
             if let Op::Append(append) = op
                 && let Some(Bounds { end, .. }) = self.shared.memory.bounds(append.log)
@@ -283,7 +287,7 @@ impl LogStore for StrictStore {
     }
 
     fn delete(&self, topic: Uuid) -> StoreFuture<'_, ()> {
-        Box::pin(self.ask(move |reply| Command::Delete(topic, reply)))
+        Box::pin(self.call_writer(move |reply| Command::Delete(topic, reply)))
     }
 
     fn list(&self) -> StoreFuture<'_, Vec<LogInfo>> {
@@ -291,7 +295,7 @@ impl LogStore for StrictStore {
     }
 
     fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState> {
-        Box::pin(self.ask(move |reply| Command::Acquire(id, epoch, reply)))
+        Box::pin(self.call_writer(move |reply| Command::Acquire(id, epoch, reply)))
     }
 
     fn submit(&self, ops: Vec<Op>) -> Commit {
@@ -326,8 +330,8 @@ impl LogStore for StrictStore {
         self.shared.memory.read(id, from, max_bytes, upto)
     }
 
-    fn pass_on(&self, id: LogId, wanted: Wanted) -> StoreFuture<'_, Vec<Passed>> {
-        read_and_pass(self, id, wanted)
+    fn pass_on(&self, id: LogId, wanted: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {
+        fetch_by_reading(self, id, wanted)
     }
 
     fn find_time(
@@ -368,6 +372,6 @@ impl LogStore for StrictStore {
     }
 
     fn close(&self) -> StoreFuture<'_, ()> {
-        Box::pin(self.ask(Command::Close))
+        Box::pin(self.call_writer(Command::Close))
     }
 }

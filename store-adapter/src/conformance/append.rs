@@ -17,9 +17,9 @@ pub async fn sizes(harness: &dyn Harness) {
     }
     let end = world.end(first());
     assert_eq!(end, 18);
-    let over = batch_of(1, max + 1, 5, 9);
-    let refused = world.submit(first(), end, &over).await;
-    assert_eq!(refused, Err(StoreError::TooLarge { max }));
+    let oversized = batch_of(1, max + 1, 5, 9);
+    let rejected = world.submit(first(), end, &oversized).await;
+    assert_eq!(rejected, Err(StoreError::TooLarge { max }));
     let found = world.read_all(first(), 0).await;
     assert_eq!(super::fixture::bytes_of(&found), sent);
     assert_eq!(world.end(first()), end);
@@ -30,16 +30,16 @@ pub async fn wrong_end_changes_nothing(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     world.fill(first(), 0..3).await;
     for wrong in [2, 4] {
-        let refused = world.submit(first(), wrong, &batch(9)).await;
-        assert_eq!(refused, Err(StoreError::EndMismatch { end: 3 }));
+        let rejected = world.submit(first(), wrong, &batch(9)).await;
+        assert_eq!(rejected, Err(StoreError::EndMismatch { end: 3 }));
     }
     // The batch's base offset differs from `expect_end`.
     let mut op = append(first(), EPOCH, 3, &batch(9));
     if let Op::Append(append) = &mut op {
         append.batch = batch(9).stamp(7, EPOCH);
     }
-    let refused = world.store.submit(vec![op]).await;
-    assert!(matches!(refused, Err(StoreError::Unsupported(_))));
+    let rejected = world.store.submit(vec![op]).await;
+    assert!(matches!(rejected, Err(StoreError::Unsupported(_))));
     world.assert_fills(first(), 0, 0..3).await;
 }
 
@@ -87,15 +87,15 @@ pub async fn groups_are_atomic(harness: &dyn Harness) {
     }
     if world.store.caps().atomic == AtomicScope::Log {
         let ops = logs.map(|id| append(id, EPOCH, 0, &batch(1)));
-        let refused = world.store.submit(ops.to_vec()).await;
-        assert!(matches!(refused, Err(StoreError::Unsupported(_))));
+        let rejected = world.store.submit(ops.to_vec()).await;
+        assert!(matches!(rejected, Err(StoreError::Unsupported(_))));
         assert_eq!(logs.map(|id| world.end(id)), [0, 0, 0]);
         return;
     }
     for bad in 0..3 {
         let ops = (0..3).map(|n| append(logs[n], EPOCH, i64::from(n == bad), &batch(1)));
-        let refused = world.store.submit(ops.collect()).await;
-        assert_eq!(refused, Err(StoreError::EndMismatch { end: 0 }));
+        let rejected = world.store.submit(ops.collect()).await;
+        assert_eq!(rejected, Err(StoreError::EndMismatch { end: 0 }));
     }
     assert_eq!(logs.map(|id| world.end(id)), [0, 0, 0]);
     let ops = logs.map(|id| append(id, EPOCH, 0, &batch(1)));
@@ -109,11 +109,11 @@ pub async fn groups_are_atomic(harness: &dyn Harness) {
     world.store.submit(ops).await.unwrap();
     world.assert_fills(logs[0], 0, 1..4).await;
     if world.store.caps().atomic == AtomicScope::Shard {
-        refuses_a_group_over_shards(&world).await;
+        assert_write_across_shards_is_rejected(&world).await;
     }
 }
 
-async fn refuses_a_group_over_shards(world: &World<'_>) {
+async fn assert_write_across_shards_is_rejected(world: &World<'_>) {
     let other = crate::ids::ShardId(1);
     world.store.open_shard(other, world.owner).await.unwrap();
     world.store.create(log(2, 0), "b", other).await.unwrap();
@@ -122,8 +122,8 @@ async fn refuses_a_group_over_shards(world: &World<'_>) {
         append(log(1, 0), EPOCH, 3, &batch(1)),
         append(log(2, 0), EPOCH, 0, &batch(1)),
     ];
-    let refused = world.store.submit(ops).await;
-    assert!(matches!(refused, Err(StoreError::Unsupported(_))));
+    let rejected = world.store.submit(ops).await;
+    assert!(matches!(rejected, Err(StoreError::Unsupported(_))));
     assert_eq!((world.end(log(1, 0)), world.end(log(2, 0))), (3, 0));
 }
 
@@ -149,10 +149,14 @@ pub async fn failure_fails_what_is_behind(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     let other = log(1, 1);
     world.add(other).await;
-    let over = batch_of(1, world.store.caps().max_append + 1, 0, 0);
+    let oversized = batch_of(1, world.store.caps().max_append + 1, 0, 0);
     let mut commits = Vec::new();
     for end in 0..5 {
-        let sent = if end == 2 { over.clone() } else { batch(1) };
+        let sent = if end == 2 {
+            oversized.clone()
+        } else {
+            batch(1)
+        };
         commits.push(world.submit(first(), end, &sent));
         commits.push(world.submit(other, end, &batch(1)));
     }

@@ -97,10 +97,10 @@ pub async fn kill_restart_work_power_cut(harness: &dyn Harness) {
         let Some(next) = world.killed().await else {
             return;
         };
-        let shown = next.end(first());
+        let visible_end = next.end(first());
         let before = next.read_all(first(), 0).await;
         if seed % 2 == 0 {
-            next.submit(first(), shown, &batch(2)).await.unwrap();
+            next.submit(first(), visible_end, &batch(2)).await.unwrap();
         }
         let acked = next.end(first());
         let instance = next.owner.instance;

@@ -15,7 +15,7 @@ pub async fn zombie_is_fenced(harness: &dyn Harness) {
     let bounds = Bounds { start: 0, end: 3 };
     let last_epoch = Some(EPOCH);
     assert_eq!(state, LogState { bounds, last_epoch });
-    let refuse = async |world: &World<'_>| {
+    let assert_fenced = async |world: &World<'_>| {
         let old = world.submit(first(), 3, &batch(9)).await;
         assert_eq!(old, Err(StoreError::Fenced));
         assert_eq!(world.trim(first(), 1).await, Err(StoreError::Fenced));
@@ -23,9 +23,9 @@ pub async fn zombie_is_fenced(harness: &dyn Harness) {
         assert_eq!(again, Err(StoreError::Fenced));
         assert_eq!(world.bounds(first()), bounds);
     };
-    refuse(&world).await;
+    assert_fenced(&world).await;
     let world = world.reopened().await;
-    refuse(&world).await;
+    assert_fenced(&world).await;
     let op = append(first(), higher, 3, &batch(4));
     world.store.submit(vec![op]).await.unwrap();
     assert_eq!(world.end(first()), 4);
@@ -36,8 +36,8 @@ pub async fn zombie_is_fenced(harness: &dyn Harness) {
 pub async fn epochs_only_grow(harness: &dyn Harness) {
     let world = World::open(harness, 1).await;
     world.store.create(first(), "orders", SHARD).await.unwrap();
-    let unheld = world.submit(first(), 0, &batch(1)).await;
-    assert_eq!(unheld, Err(StoreError::Fenced));
+    let unacquired = world.submit(first(), 0, &batch(1)).await;
+    assert_eq!(unacquired, Err(StoreError::Fenced));
     let state = world.store.acquire(first(), LeaderEpoch(5)).await.unwrap();
     assert_eq!((state.bounds, state.last_epoch), (Bounds::default(), None));
     let lower = world.store.acquire(first(), LeaderEpoch(4)).await;
@@ -50,9 +50,9 @@ pub async fn epochs_only_grow(harness: &dyn Harness) {
     assert_eq!(state.bounds.end, 2);
     assert_eq!(state.last_epoch, Some(LeaderEpoch(5)));
     queued.await.unwrap();
-    let unheld = append(first(), LeaderEpoch(6), 2, &batch(1));
+    let unacquired = append(first(), LeaderEpoch(6), 2, &batch(1));
     assert_eq!(
-        world.store.submit(vec![unheld]).await,
+        world.store.submit(vec![unacquired]).await,
         Err(StoreError::Fenced)
     );
     let unknown = world.store.acquire(log(9, 9), EPOCH).await;
@@ -94,10 +94,10 @@ pub async fn lower_owner_is_refused(harness: &dyn Harness) {
         assignment,
         instance,
     };
-    let refused = late.open_shard(SHARD, owner(1, 4)).await;
-    assert_eq!(refused, Err(StoreError::Fenced));
-    let refused = late.open_shard(SHARD, owner(0, 9)).await;
-    assert_eq!(refused, Err(StoreError::Fenced));
+    let rejected = late.open_shard(SHARD, owner(1, 4)).await;
+    assert_eq!(rejected, Err(StoreError::Fenced));
+    let rejected = late.open_shard(SHARD, owner(0, 9)).await;
+    assert_eq!(rejected, Err(StoreError::Fenced));
     world.add(first()).await;
     world.fill(first(), 0..2).await;
     assert_eq!(world.end(first()), 2);
@@ -130,6 +130,6 @@ pub async fn names_of_errors(harness: &dyn Harness) {
         epoch: EPOCH,
         start: 3,
     };
-    let refused = world.store.submit(vec![beyond]).await;
-    assert_eq!(refused, Err(StoreError::OutOfRange { start: 0, end: 2 }));
+    let rejected = world.store.submit(vec![beyond]).await;
+    assert_eq!(rejected, Err(StoreError::OutOfRange { start: 0, end: 2 }));
 }

@@ -9,12 +9,12 @@ use super::fixture::{EPOCH, World, append, batch_of, first};
 use crate::ids::LeaderEpoch;
 use crate::record::batch::{Batch, BatchHeader, HEADER_LEN};
 use crate::store::{
-    Bounds, Durability, Left, Passed, Piece, Rewrite, Rewritten, Sieve, StoreError, StoredBatch,
-    Wanted,
+    Bounds, CompactionFilter, Durability, FetchedBatch, Piece, ReadParams, Retained, Rewrite,
+    Rewritten, StoreError, StoredBatch,
 };
 
 /// The size of a record, in bytes.
-const RECORD: usize = 10_000;
+const RECORD_BYTES: usize = 10_000;
 /// The record counts of successive batches, repeated in a cycle.
 const RECORDS: [u16; 8] = [1, 1, 2, 1, 5, 1, 3, 1];
 /// The initial number of batches.
@@ -29,28 +29,28 @@ fn time_of(offset: i64) -> i64 {
 
 /// A compaction filter that keeps the records whose offsets are multiples of this number.
 #[derive(Debug, Clone, Copy)]
-struct Every(i64);
+struct KeepEveryNth(i64);
 
-impl Sieve for Every {
-    fn sift(&self, batch: &StoredBatch) -> Left {
+impl CompactionFilter for KeepEveryNth {
+    fn sift(&self, batch: &StoredBatch) -> Retained {
         let header = BatchHeader::read(&batch.bytes).unwrap();
         let offsets = header.base_offset..=header.last_offset();
         let kept = offsets.filter(|offset| offset % self.0 == 0);
         let count = kept.clone().count();
         let Some(max_timestamp) = kept.map(time_of).max() else {
-            return Left::Nothing;
+            return Retained::Nothing;
         };
         let records_count = i32::try_from(count).unwrap();
         if records_count == header.records_count {
-            return Left::Whole;
+            return Retained::Whole;
         }
         let header = BatchHeader {
             max_timestamp,
             records_count,
             ..header
         };
-        let records = &batch.bytes[HEADER_LEN..HEADER_LEN + count * RECORD];
-        Left::Batch(Batch::assemble(header, records).bytes().clone())
+        let records = &batch.bytes[HEADER_LEN..HEADER_LEN + count * RECORD_BYTES];
+        Retained::Batch(Batch::assemble(header, records).bytes().clone())
     }
 }
 
@@ -59,15 +59,16 @@ fn header_of(batch: &StoredBatch) -> BatchHeader {
 }
 
 /// The log under test, with a model of the appends, compactions and trims applied to it.
-struct Sifted<'a> {
+struct CompactedLog<'a> {
     world: World<'a>,
     sent: Vec<StoredBatch>,
-    /// The divisor of the last [`Every`] filter, applied to the batches that end below [`UPTO`].
+    /// The divisor of the last [`KeepEveryNth`] filter, applied to the batches that end below
+    /// [`UPTO`].
     every: i64,
     start: i64,
 }
 
-impl<'a> Sifted<'a> {
+impl<'a> CompactedLog<'a> {
     async fn filled(harness: &'a dyn Harness) -> Self {
         let mut filled = Self {
             world: World::with_log(harness).await,
@@ -86,7 +87,7 @@ impl<'a> Sifted<'a> {
             let base = self.end();
             let last = base + i64::from(records) - 1;
             let time = (base..=last).map(time_of).max().unwrap();
-            let len = HEADER_LEN + usize::from(records) * RECORD;
+            let len = HEADER_LEN + usize::from(records) * RECORD_BYTES;
             let batch = batch_of(records, len, time, u8::try_from(number).unwrap());
             let op = append(first(), EPOCH, base, &batch);
             commits.push(self.world.store.submit(vec![op]));
@@ -106,8 +107,8 @@ impl<'a> Sifted<'a> {
         self.sent.last().map_or(0, |last| last.last_offset + 1)
     }
 
-    async fn sift(&mut self, every: i64) -> Rewritten {
-        let done = self.world.store.rewrite(keeping(every, EPOCH)).await;
+    async fn compact(&mut self, every: i64) -> Rewritten {
+        let done = self.world.store.rewrite(keep_every(every, EPOCH)).await;
         self.every = every;
         done.unwrap()
     }
@@ -117,15 +118,15 @@ impl<'a> Sifted<'a> {
         let mut expected = Vec::new();
         let sent = self.sent.iter();
         for sent in sent.filter(|sent| sent.last_offset >= self.start) {
-            let left = if sent.last_offset < UPTO {
-                Every(self.every).sift(sent)
+            let kept = if sent.last_offset < UPTO {
+                KeepEveryNth(self.every).sift(sent)
             } else {
-                Left::Whole
+                Retained::Whole
             };
-            let bytes: Bytes = match left {
-                Left::Whole => sent.bytes.clone(),
-                Left::Batch(bytes) => bytes,
-                Left::Nothing => continue,
+            let bytes: Bytes = match kept {
+                Retained::Whole => sent.bytes.clone(),
+                Retained::Batch(bytes) => bytes,
+                Retained::Nothing => continue,
             };
             let sent = sent.clone();
             expected.push(StoredBatch { bytes, ..sent });
@@ -165,23 +166,23 @@ impl<'a> Sifted<'a> {
         let Bounds { start, end } = self.world.bounds(first());
         for from in start..end {
             let at = found.partition_point(|batch| batch.last_offset < from);
-            for limit in [1, 3 * RECORD + 3 * HEADER_LEN] {
+            for limit in [1, 3 * RECORD_BYTES + 3 * HEADER_LEN] {
                 let read = self.world.read(first(), from, limit, i64::MAX).await;
-                let count = fitting(&found[at..], limit).max(1);
+                let count = count_within_limit(&found[at..], limit).max(1);
                 assert_same(&read.unwrap(), &found[at..at + count]);
                 let store = &self.world.store;
                 let read = store.read_within(first(), from, limit, i64::MAX).await;
-                let count = fitting(&found[at..], limit);
+                let count = count_within_limit(&found[at..], limit);
                 assert_same(&read.unwrap(), &found[at..at + count]);
-                let wanted = Wanted {
+                let wanted = ReadParams {
                     from,
                     max_bytes: limit,
                     upto: i64::MAX,
                     within: false,
                 };
                 let passed = store.pass_on(first(), wanted).await.unwrap();
-                let last = passed.last().map(Passed::last_offset);
-                let count = fitting(&found[at..], limit).max(1);
+                let last = passed.last().map(FetchedBatch::last_offset);
+                let count = count_within_limit(&found[at..], limit).max(1);
                 assert_eq!(last, Some(found[at + count - 1].last_offset));
                 assert_eq!(passed.len(), count, "{limit} from {from}");
             }
@@ -241,9 +242,12 @@ impl<'a> Sifted<'a> {
         let size = size.bytes + before.map(|piece| piece.bytes).sum::<u64>();
         let bytes: u64 = all.iter().map(|piece| piece.bytes).sum();
         assert_eq!(bytes, size);
-        let held: usize = found.iter().map(|batch| batch.bytes.len()).sum();
-        let held = held as u64;
-        assert!((held..2 * held).contains(&bytes), "{bytes} for {held}");
+        let stored_bytes: usize = found.iter().map(|batch| batch.bytes.len()).sum();
+        let stored_bytes = stored_bytes as u64;
+        assert!(
+            (stored_bytes..2 * stored_bytes).contains(&bytes),
+            "{bytes} for {stored_bytes}"
+        );
     }
 
     async fn pieces(&self, from: i64) -> Vec<Piece> {
@@ -252,13 +256,13 @@ impl<'a> Sifted<'a> {
     }
 }
 
-fn keeping(every: i64, epoch: LeaderEpoch) -> Rewrite {
+fn keep_every(every: i64, epoch: LeaderEpoch) -> Rewrite {
     Rewrite {
         log: first(),
         epoch,
         upto: UPTO,
         seal: true,
-        sieve: Arc::new(Every(every)),
+        sieve: Arc::new(KeepEveryNth(every)),
         bytes_per_second: None,
     }
 }
@@ -274,7 +278,7 @@ fn assert_same(found: &[StoredBatch], expected: &[StoredBatch]) {
 }
 
 /// How many leading batches fit into `limit` bytes.
-fn fitting(batches: &[StoredBatch], limit: usize) -> usize {
+fn count_within_limit(batches: &[StoredBatch], limit: usize) -> usize {
     let mut bytes = 0;
     let fits = batches.iter().take_while(|batch| {
         bytes += batch.bytes.len();
@@ -288,11 +292,11 @@ fn fitting(batches: &[StoredBatch], limit: usize) -> usize {
 /// batches. The result survives reopening, a kill and a power cut. The log can then be trimmed into
 /// a gap and appended to.
 pub async fn gaps(harness: &dyn Harness) {
-    let mut log = Sifted::filled(harness).await;
-    let older = keeping(3, LeaderEpoch(EPOCH.0 - 1));
+    let mut log = CompactedLog::filled(harness).await;
+    let older = keep_every(3, LeaderEpoch(EPOCH.0 - 1));
     if log.world.store.settled(first()).is_none() {
-        let refused = log.world.store.rewrite(older).await;
-        assert!(matches!(refused, Err(StoreError::Unsupported(_))));
+        let rejected = log.world.store.rewrite(older).await;
+        assert!(matches!(rejected, Err(StoreError::Unsupported(_))));
         return;
     }
     assert_eq!(
@@ -300,17 +304,17 @@ pub async fn gaps(harness: &dyn Harness) {
         Err(StoreError::Fenced)
     );
     log.check().await;
-    let done = log.sift(3).await;
+    let done = log.compact(3).await;
     assert_eq!(done.upto, UPTO);
     assert!(done.bytes_after < done.bytes_before / 2, "{done:?}");
     log.check().await;
     log.world = log.world.reopened().await;
     log.check().await;
-    let done = log.sift(90).await;
+    let done = log.compact(90).await;
     assert!(done.bytes_after < done.bytes_before / 10, "{done:?}");
     log.check().await;
     // Repeating the compaction removes nothing more.
-    let again = log.sift(90).await;
+    let again = log.compact(90).await;
     assert_eq!(again.bytes_after, again.bytes_before);
     log.check().await;
     if harness.kill(&log.world.store) {

@@ -28,7 +28,7 @@ struct Gate {
     fail_syncs: AtomicBool,
     full: AtomicBool,
     after_sync: Mutex<Option<BoxFuture<'static, ()>>>,
-    told: Mutex<Option<Told>>,
+    scheduled: Mutex<Option<ScheduledFault>>,
     /// Cancelled when the scheduled stop is reached.
     stopped: CancellationToken,
     /// Cancelled to make the stopped operations, and all later ones, fail.
@@ -37,16 +37,16 @@ struct Gate {
 
 /// A scheduled fault.
 #[derive(Debug, Clone, Copy)]
-struct Told {
+struct ScheduledFault {
     /// The number of operations to let through first.
-    left: u64,
-    what: Outcome,
+    remaining: u64,
+    outcome: Outcome,
 }
 
 #[derive(Debug, Clone, Copy)]
 enum Outcome {
-    /// The operation fails; if `behind`, only after it was applied.
-    Fail { fault: StepFault, behind: bool },
+    /// The operation fails; if `after_apply`, only after it was applied.
+    Fail { fault: StepFault, after_apply: bool },
     /// This operation and all later ones block until [`GateVolume::end`].
     Stop,
 }
@@ -58,18 +58,18 @@ impl std::fmt::Debug for Gate {
 }
 
 impl Gate {
-    async fn pass<T>(&self, step: VolumeFuture<'_, T>) -> Result<T, VolumeError> {
+    async fn intercept<T>(&self, step: VolumeFuture<'_, T>) -> Result<T, VolumeError> {
         if self.shut.load(Ordering::SeqCst) {
             std::future::pending::<()>().await;
         }
-        let told = self.told();
+        let fault_due = self.take_due_fault();
         if self.stopped.is_cancelled() {
             self.ended.cancelled().await;
             return Err(failed(StepFault::Io));
         }
-        match told {
-            Some(Outcome::Fail { fault, behind }) => {
-                if behind {
+        match fault_due {
+            Some(Outcome::Fail { fault, after_apply }) => {
+                if after_apply {
                     step.await?;
                 }
                 Err(failed(fault))
@@ -79,19 +79,19 @@ impl Gate {
     }
 
     /// Counts an operation, and returns the scheduled fault if it is due.
-    fn told(&self) -> Option<Outcome> {
-        let mut waiting = self.told.lock();
-        let told = waiting.as_mut()?;
-        if told.left > 0 {
-            told.left -= 1;
+    fn take_due_fault(&self) -> Option<Outcome> {
+        let mut waiting = self.scheduled.lock();
+        let scheduled = waiting.as_mut()?;
+        if scheduled.remaining > 0 {
+            scheduled.remaining -= 1;
             return None;
         }
-        let what = told.what;
+        let outcome = scheduled.outcome;
         *waiting = None;
-        if matches!(what, Outcome::Stop) {
+        if matches!(outcome, Outcome::Stop) {
             self.stopped.cancel();
         }
-        Some(what)
+        Some(outcome)
     }
 }
 
@@ -127,26 +127,37 @@ impl GateVolume {
         *self.gate.after_sync.lock() = Some(work);
     }
 
-    /// Lets `left` operations through and fails the next; if `behind`, only after applying it.
-    pub fn fail_at(&self, left: u64, fault: StepFault, behind: bool) {
-        let what = Outcome::Fail { fault, behind };
-        *self.gate.told.lock() = Some(Told { left, what });
+    /// Lets `remaining` operations through and fails the next; if `after_apply`, only after
+    /// applying it.
+    pub fn fail_at(&self, remaining: u64, fault: StepFault, after_apply: bool) {
+        let outcome = Outcome::Fail { fault, after_apply };
+        *self.gate.scheduled.lock() = Some(ScheduledFault { remaining, outcome });
     }
 
-    /// Lets `left` operations through and blocks the rest, leaving the files as a kill would.
-    pub fn stop_at(&self, left: u64) {
-        let what = Outcome::Stop;
-        *self.gate.told.lock() = Some(Told { left, what });
+    /// Lets `remaining` operations through and blocks the rest, leaving the files as a kill would.
+    pub fn stop_at(&self, remaining: u64) {
+        let outcome = Outcome::Stop;
+        *self.gate.scheduled.lock() = Some(ScheduledFault { remaining, outcome });
     }
 
     /// Cancels the scheduled fault, if it has not been triggered yet.
+    pub fn cancel_fault(&self) {
+        *self.gate.scheduled.lock() = None;
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn go_on(&self) {
-        *self.gate.told.lock() = None;
+        self.cancel_fault()
     }
 
     /// Whether no fault is pending: it was triggered, or none was scheduled.
+    pub fn has_triggered(&self) -> bool {
+        self.gate.scheduled.lock().is_none()
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn has_come(&self) -> bool {
-        self.gate.told.lock().is_none()
+        self.has_triggered()
     }
 
     /// Whether the stop scheduled by [`Self::stop_at`] was reached.
@@ -175,14 +186,14 @@ impl GateVolume {
         open: VolumeFuture<'a, Arc<dyn VolumeFile>>,
     ) -> VolumeFuture<'a, Arc<dyn VolumeFile>> {
         let name = path.file_name();
-        let journal = name == "db" || name.strip_suffix(".log").is_some();
+        let is_data_file = name == "db" || name.strip_suffix(".log").is_some();
         Box::pin(async move {
-            let inner = self.gate.pass(open).await?;
+            let inner = self.gate.intercept(open).await?;
             let gate = Arc::clone(&self.gate);
             let file: Arc<dyn VolumeFile> = Arc::new(GateFile {
                 inner,
                 gate,
-                journal,
+                is_data_file,
             });
             Ok(file)
         })
@@ -200,25 +211,25 @@ impl Volume for GateVolume {
         self.file(path, self.inner.open_write(path))
     }
     fn read<'a>(&'a self, path: &'a VolumePath, max: u64) -> VolumeFuture<'a, Bytes> {
-        Box::pin(self.gate.pass(self.inner.read(path, max)))
+        Box::pin(self.gate.intercept(self.inner.read(path, max)))
     }
     fn rename<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, ()> {
-        Box::pin(self.gate.pass(self.inner.rename(from, to)))
+        Box::pin(self.gate.intercept(self.inner.rename(from, to)))
     }
     fn remove<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()> {
-        Box::pin(self.gate.pass(self.inner.remove(path)))
+        Box::pin(self.gate.intercept(self.inner.remove(path)))
     }
     fn remove_dir<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()> {
-        Box::pin(self.gate.pass(self.inner.remove_dir(path)))
+        Box::pin(self.gate.intercept(self.inner.remove_dir(path)))
     }
     fn list<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, Vec<DirEntry>> {
-        Box::pin(self.gate.pass(self.inner.list(dir)))
+        Box::pin(self.gate.intercept(self.inner.list(dir)))
     }
     fn create_dir_all<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()> {
-        Box::pin(self.gate.pass(self.inner.create_dir_all(dir)))
+        Box::pin(self.gate.intercept(self.inner.create_dir_all(dir)))
     }
     fn sync_dir<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()> {
-        Box::pin(self.gate.pass(self.inner.sync_dir(dir)))
+        Box::pin(self.gate.intercept(self.inner.sync_dir(dir)))
     }
     fn space(&self) -> VolumeFuture<'_, Space> {
         if self.gate.full.load(Ordering::SeqCst) {
@@ -227,7 +238,7 @@ impl Volume for GateVolume {
                 total: 1 << 40,
             })));
         }
-        Box::pin(self.gate.pass(self.inner.space()))
+        Box::pin(self.gate.intercept(self.inner.space()))
     }
 }
 
@@ -235,19 +246,19 @@ impl Volume for GateVolume {
 struct GateFile {
     inner: Arc<dyn VolumeFile>,
     gate: Arc<Gate>,
-    journal: bool,
+    is_data_file: bool,
 }
 
 impl VolumeFile for GateFile {
     fn write_at<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()> {
-        Box::pin(self.gate.pass(self.inner.write_at(offset, parts)))
+        Box::pin(self.gate.intercept(self.inner.write_at(offset, parts)))
     }
     fn read_at(&self, offset: u64, len: usize) -> VolumeFuture<'_, Bytes> {
-        Box::pin(self.gate.pass(self.inner.read_at(offset, len)))
+        Box::pin(self.gate.intercept(self.inner.read_at(offset, len)))
     }
     fn sync_data(&self) -> VolumeFuture<'_, ()> {
-        if !self.journal {
-            return Box::pin(self.gate.pass(self.inner.sync_data()));
+        if !self.is_data_file {
+            return Box::pin(self.gate.intercept(self.inner.sync_data()));
         }
         self.gate.syncs.fetch_add(1, Ordering::SeqCst);
         if self.gate.fail_syncs.load(Ordering::SeqCst) {
@@ -258,7 +269,7 @@ impl VolumeFile for GateFile {
             })));
         }
         Box::pin(async move {
-            self.gate.pass(self.inner.sync_data()).await?;
+            self.gate.intercept(self.inner.sync_data()).await?;
             let after = self.gate.after_sync.lock().take();
             if let Some(after) = after {
                 after.await;
@@ -267,10 +278,10 @@ impl VolumeFile for GateFile {
         })
     }
     fn allocate(&self, len: u64) -> VolumeFuture<'_, ()> {
-        Box::pin(self.gate.pass(self.inner.allocate(len)))
+        Box::pin(self.gate.intercept(self.inner.allocate(len)))
     }
     fn size(&self) -> VolumeFuture<'_, u64> {
-        Box::pin(self.gate.pass(self.inner.size()))
+        Box::pin(self.gate.intercept(self.inner.size()))
     }
     fn range(&self, offset: u64, len: usize) -> Option<FileRange> {
         self.inner.range(offset, len)

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::Harness;
 use super::fixture::{EPOCH, World, append, batch, batch_of, first, log};
-use crate::store::{Bounds, StoreError, Wanted};
+use crate::store::{Bounds, ReadParams, StoreError};
 
 /// A read returns the batch containing its offset, nothing at the log end, and an error past it.
 pub async fn floor(harness: &dyn Harness) {
@@ -76,7 +76,7 @@ pub async fn limit_within(harness: &dyn Harness) {
         assert_eq!(found.unwrap().len(), count, "{from} {limit}");
         // `pass_on` obeys the same limits, whether or not the batches were read recently.
         for (within, least) in [(true, 0), (false, 1), (true, 0), (false, 1)] {
-            let wanted = Wanted {
+            let wanted = ReadParams {
                 from,
                 max_bytes: limit,
                 upto: i64::MAX,
@@ -100,8 +100,8 @@ pub async fn upto_hides(harness: &dyn Harness) {
         let found = world.read(first(), 0, 1 << 20, upto).await.unwrap();
         assert_eq!(found.len(), usize::try_from(upto).unwrap());
     }
-    let behind = world.read(first(), 5, 1 << 20, 5).await;
-    assert_eq!(behind, Ok(Vec::new()));
+    let at_limit = world.read(first(), 5, 1 << 20, 5).await;
+    assert_eq!(at_limit, Ok(Vec::new()));
 }
 
 /// `find_time` returns the first batch, in offset order, with a timestamp at or after the target.
@@ -116,20 +116,24 @@ pub async fn times(harness: &dyn Harness) {
             .append(first(), &batch_of(1, 40_000, stamp, fill))
             .await;
     }
-    for (from, asked) in (0..10).flat_map(|from| (0..100).map(move |asked| (from, asked))) {
+    for (from, target) in (0..10).flat_map(|from| (0..100).map(move |target| (from, target))) {
         let rest = stamps.iter().enumerate().skip(from);
-        let expected = rest.clone().find(|(_, stamp)| **stamp >= asked);
+        let expected = rest.clone().find(|(_, stamp)| **stamp >= target);
         let offset = i64::try_from(from).unwrap();
-        let found = world.store.find_time(first(), offset, asked).await.unwrap();
+        let found = world
+            .store
+            .find_time(first(), offset, target)
+            .await
+            .unwrap();
         let found = found.map(|batch| usize::try_from(batch.base_offset).unwrap());
-        assert_eq!(found, expected.map(|(at, _)| at), "{asked} from {from}");
+        assert_eq!(found, expected.map(|(at, _)| at), "{target} from {from}");
     }
     world.trim(first(), 3).await.unwrap();
-    for asked in 0..100 {
-        let expected = stamps[3..].iter().position(|stamp| *stamp >= asked);
-        let found = world.store.find_time(first(), 0, asked).await.unwrap();
+    for target in 0..100 {
+        let expected = stamps[3..].iter().position(|stamp| *stamp >= target);
+        let found = world.store.find_time(first(), 0, target).await.unwrap();
         let found = found.map(|batch| usize::try_from(batch.base_offset).unwrap() - 3);
-        assert_eq!(found, expected, "{asked}");
+        assert_eq!(found, expected, "{target}");
     }
 }
 

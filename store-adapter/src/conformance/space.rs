@@ -45,7 +45,7 @@ pub async fn delete_and_create_again(harness: &dyn Harness) {
     world.store.delete(first().topic).await.unwrap();
     world.store.delete(first().topic).await.unwrap();
     drop(watch);
-    let gone = async |world: &World<'_>| {
+    let assert_deleted = async |world: &World<'_>| {
         let late = world.submit(first(), 5, &batch(1)).await;
         assert_eq!(late, Err(StoreError::NotFound));
         let read = world.read(first(), 0, 1, i64::MAX).await;
@@ -53,9 +53,9 @@ pub async fn delete_and_create_again(harness: &dyn Harness) {
         assert_eq!(world.store.bounds(log(1, 1)), None);
         assert_eq!(world.store.list().await.unwrap().len(), 1);
     };
-    gone(&world).await;
+    assert_deleted(&world).await;
     let world = world.reopened().await;
-    gone(&world).await;
+    assert_deleted(&world).await;
     world.assert_fills(kept, 0, 0..5).await;
     // Recreate the same ID: no old batch may appear, before or after reopening.
     world.add(first()).await;
@@ -79,15 +79,15 @@ pub async fn shards_are_apart(harness: &dyn Harness) {
     world.store.acquire(other, EPOCH).await.unwrap();
     world.fill(first(), 0..4).await;
     world.fill(other, 0..6).await;
-    let taker = World::open(harness, 2).await;
-    taker.assert_fills(first(), 0, 0..4).await;
-    assert_eq!(taker.store.bounds(other), None);
+    let new_owner = World::open(harness, 2).await;
+    new_owner.assert_fills(first(), 0, 0..4).await;
+    assert_eq!(new_owner.store.bounds(other), None);
     let late = world.submit(first(), 4, &batch(1)).await;
     assert!(late.is_err());
     world.fill(other, 6..8).await;
     world.assert_fills(other, 0, 0..8).await;
     assert_eq!(world.store.list().await.unwrap().len(), 1);
-    let list = taker.store.list().await.unwrap();
+    let list = new_owner.store.list().await.unwrap();
     assert_eq!((list.len(), list[0].shard), (1, SHARD));
 }
 

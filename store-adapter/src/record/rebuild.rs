@@ -5,8 +5,12 @@ use bytes::{Bytes, BytesMut};
 
 use crate::ids::{ProducerEpoch, ProducerId, Sequence};
 use crate::record::batch::{Batch, BatchError, BatchHeader, HEADER_LEN};
-use crate::record::compression::{Compression, UNPACKED_MAX, UnpackError, unpack};
+use crate::record::compression::{Compression, CompressionError, DECOMPRESSED_MAX, decompress};
 use crate::record::records::{Record, RecordError, Records};
+
+// Released names.
+#[doc(hidden)]
+pub use self::{empty_batch as hollow, for_each_record as each};
 
 const NO_TIMESTAMP: i64 = -1;
 
@@ -18,7 +22,7 @@ pub enum RebuildError {
     Batch(#[from] BatchError),
     /// The records cannot be decompressed or recompressed.
     #[error("{0}")]
-    Unpack(#[from] UnpackError),
+    Unpack(#[from] CompressionError),
     /// A record does not decode.
     #[error("{0}")]
     Record(#[from] RecordError),
@@ -35,15 +39,18 @@ pub enum Rebuilt {
     Batch(Bytes),
 }
 
-/// Calls `look` with each record of a batch.
+/// Calls `visit` with each record of a batch.
 ///
 /// # Errors
-/// If the batch cannot be decoded. `look` may already have seen some of its records.
-pub fn each(batch: &Bytes, mut look: impl FnMut(&Record<'_>)) -> Result<(), RebuildError> {
+/// If the batch cannot be decoded. `visit` may already have seen some of its records.
+pub fn for_each_record(
+    batch: &Bytes,
+    mut visit: impl FnMut(&Record<'_>),
+) -> Result<(), RebuildError> {
     let header = BatchHeader::read(batch)?;
-    let records = unpack(&header, &batch.slice(HEADER_LEN..), UNPACKED_MAX)?;
-    for record in Records::unpacked(&header, &records)? {
-        look(&record?);
+    let records = decompress(&header, &batch.slice(HEADER_LEN..), DECOMPRESSED_MAX)?;
+    for record in Records::decompressed(&header, &records)? {
+        visit(&record?);
     }
     Ok(())
 }
@@ -59,12 +66,12 @@ pub fn rebuild(
     mut keep: impl FnMut(&Record<'_>) -> bool,
 ) -> Result<Rebuilt, RebuildError> {
     let header = BatchHeader::read(batch)?;
-    let records = unpack(&header, &batch.slice(HEADER_LEN..), UNPACKED_MAX)?;
+    let records = decompress(&header, &batch.slice(HEADER_LEN..), DECOMPRESSED_MAX)?;
     let base_timestamp = horizon.unwrap_or(header.base_timestamp);
     let earlier = header.base_timestamp.wrapping_sub(base_timestamp);
     let mut out = BytesMut::with_capacity(records.len());
     let (mut count, mut latest) = (0_i32, NO_TIMESTAMP);
-    for record in Records::unpacked(&header, &records)? {
+    for record in Records::decompressed(&header, &records)? {
         let record = record?;
         if keep(&record) {
             count += 1;
@@ -98,7 +105,7 @@ pub fn rebuild(
 }
 
 /// An empty batch that keeps the offsets, producer and sequence numbers of `header`.
-pub fn hollow(header: &BatchHeader) -> Bytes {
+pub fn empty_batch(header: &BatchHeader) -> Bytes {
     let kept = BatchHeader {
         attributes: header.attributes_without_records(),
         base_timestamp: NO_TIMESTAMP,
@@ -136,9 +143,9 @@ mod tests {
     use crate::record::samples::{batch, header};
 
     /// The offset delta, timestamp, key and header count of each record.
-    fn shown(batch: &Bytes) -> Vec<(i32, i64, Option<Vec<u8>>, usize)> {
+    fn summarize(batch: &Bytes) -> Vec<(i32, i64, Option<Vec<u8>>, usize)> {
         let mut all = Vec::new();
-        each(batch, |record| {
+        for_each_record(batch, |record| {
             let key = record.key.map(<[u8]>::to_vec);
             all.push((
                 record.offset_delta,
@@ -151,7 +158,7 @@ mod tests {
         all
     }
 
-    fn packed(codec: u8, count: i32) -> Bytes {
+    fn compressed_batch(codec: u8, count: i32) -> Bytes {
         let plain = batch(count);
         let records = Compression::new(codec)
             .compress(&plain.bytes().slice(HEADER_LEN..))
@@ -168,10 +175,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_stays_where_it_was() {
+    fn surviving_records_keep_their_offsets_and_timestamps() {
         for codec in 0..5 {
-            let whole = packed(codec, 10);
-            let all = shown(&whole);
+            let whole = compressed_batch(codec, 10);
+            let all = summarize(&whole);
             let kept = rebuild(&whole, None, |record| record.offset_delta % 3 == 0).unwrap();
             let Rebuilt::Batch(kept) = kept else {
                 panic!("{kept:?}");
@@ -196,48 +203,48 @@ mod tests {
                 },
             );
             let left: Vec<_> = all.iter().filter(|r| r.0 % 3 == 0).cloned().collect();
-            assert_eq!(shown(kept.bytes()), left);
+            assert_eq!(summarize(kept.bytes()), left);
         }
-        let whole = packed(0, 3);
+        let whole = compressed_batch(0, 3);
         assert_eq!(rebuild(&whole, None, |_| true), Ok(Rebuilt::Same));
         assert_eq!(rebuild(&whole, None, |_| false), Ok(Rebuilt::Nothing));
     }
 
     #[test]
     fn batches_without_records_keep_their_range() {
-        let whole = BatchHeader::read(&packed(1, 10)).unwrap();
+        let whole = BatchHeader::read(&compressed_batch(1, 10)).unwrap();
         let head = BatchHeader {
             attributes: 0x11,
             ..whole
         };
-        let empty = Batch::parse(hollow(&head)).unwrap();
+        let empty = Batch::parse(empty_batch(&head)).unwrap();
         assert_eq!(empty.bytes().len(), HEADER_LEN);
         assert_eq!(empty.header().attributes, 0x10);
         assert_eq!(empty.header().last_offset(), 1009);
         assert_eq!(empty.header().last_sequence(), Sequence(49));
         assert_eq!(empty.header().records_count, 0);
-        let nobody = Batch::parse(filler(&head)).unwrap();
-        assert_eq!(nobody.header().attributes, 0);
-        assert_eq!(nobody.header().producer_id, ProducerId(-1));
-        assert_eq!(nobody.header().last_offset(), 1009);
-        assert_eq!(filler(nobody.header()), *nobody.bytes());
+        let no_producer = Batch::parse(filler(&head)).unwrap();
+        assert_eq!(no_producer.header().attributes, 0);
+        assert_eq!(no_producer.header().producer_id, ProducerId(-1));
+        assert_eq!(no_producer.header().last_offset(), 1009);
+        assert_eq!(filler(no_producer.header()), *no_producer.bytes());
     }
 
     proptest! {
         #[test]
-        fn a_horizon_moves_no_timestamp(horizon: i64, codec in 0_u8..5, count in 1_i32..9) {
-            let whole = packed(codec, count);
+        fn delete_horizon_does_not_change_timestamps(horizon: i64, codec in 0_u8..5, count in 1_i32..9) {
+            let whole = compressed_batch(codec, count);
             let Rebuilt::Batch(with) = rebuild(&whole, Some(horizon), |_| true).unwrap() else {
                 panic!("not rebuilt");
             };
             let with = Batch::parse(with).unwrap();
             prop_assert_eq!(with.header().delete_horizon(), Some(horizon));
-            prop_assert_eq!(shown(with.bytes()), shown(&whole));
+            prop_assert_eq!(summarize(with.bytes()), summarize(&whole));
             let again = rebuild(with.bytes(), None, |record| record.offset_delta == 0).unwrap();
             if let Rebuilt::Batch(again) = again {
                 let header = BatchHeader::read(&again).unwrap();
                 prop_assert_eq!(header.delete_horizon(), Some(horizon));
-                prop_assert_eq!(&shown(&again)[..], &shown(&whole)[..1]);
+                prop_assert_eq!(&summarize(&again)[..], &summarize(&whole)[..1]);
             }
         }
     }

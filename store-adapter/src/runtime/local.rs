@@ -141,25 +141,25 @@ impl LocalIdentity for IdentityFile {
         let file = match File::open(&self.path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(self.named(&error)),
+            Err(error) => return Err(self.with_path(&error)),
         };
         let mut text = String::new();
         file.take(IDENTITY_LEN_MAX)
             .read_to_string(&mut text)
-            .map_err(|error| self.named(&error))?;
+            .map_err(|error| self.with_path(&error))?;
         let id = text.trim();
         Ok((!id.is_empty()).then(|| id.to_owned()))
     }
 
     fn write(&self, cluster_id: &str) -> io::Result<()> {
         let written = self.replace(cluster_id);
-        written.map_err(|error| self.named(&error))
+        written.map_err(|error| self.with_path(&error))
     }
 }
 
 impl IdentityFile {
     /// Adds the file's path to `error`.
-    fn named(&self, error: &io::Error) -> io::Error {
+    fn with_path(&self, error: &io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("{}: {error}", self.path.display()))
     }
 
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn this_process_runs_and_another_start_time_does_not() {
+    fn is_running_requires_the_matching_start_time() {
         let host = ProcHost;
         assert!(!host.name().is_empty());
         assert_eq!(host.boot_id().len(), 36);
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn a_process_that_ended_does_not_run() {
+    fn exited_process_is_not_running() {
         let mut child = std::process::Command::new("sleep")
             .arg("60")
             .spawn()
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_id_is_remembered() {
+    fn cluster_id_is_persisted() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("index").join("cluster-id");
         let identity = IdentityFile::new(&path);

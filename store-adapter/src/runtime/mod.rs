@@ -6,9 +6,9 @@
 //! each I/O task has its own OS thread. In the simulation, all tasks share one executor.
 
 pub mod local;
+mod log_limiter;
 mod pace;
 mod tokio;
-mod told;
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -16,9 +16,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::log_limiter::LogLimiter;
 pub use self::pace::Pace;
 pub use self::tokio::TokioRuntime;
-pub use self::told::Told;
+
+// Released names.
+#[doc(hidden)]
+pub use self::LogLimiter as Told;
 
 /// A boxed future that may move between threads.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

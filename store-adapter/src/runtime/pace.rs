@@ -7,9 +7,9 @@ use std::time::Duration;
 use super::Clock;
 
 /// The shortest pause. Timers are too coarse for less.
-const REST_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Caps the pause that matches the work time, so that a disk stall does not cause a second stall.
-const REST_MAX: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Pauses a task for as long as it has worked, so that it uses at most half of a disk and a core,
 /// whatever their speed. It pauses longer if a byte rate limit requires that.
@@ -18,7 +18,7 @@ pub struct Pace {
     clock: Arc<dyn Clock>,
     bytes_per_second: Option<NonZeroU64>,
     /// Caps the pause that matches the work time. It does not cap pauses for the byte rate.
-    rest_max: Duration,
+    pause_max: Duration,
     /// When the last pause ended.
     since: Duration,
     /// Bytes read and written since then.
@@ -31,7 +31,7 @@ impl Pace {
         Self {
             clock: Arc::clone(clock),
             bytes_per_second,
-            rest_max: REST_MAX,
+            pause_max: PAUSE_MAX,
             since: clock.monotonic(),
             bytes: 0,
         }
@@ -40,7 +40,7 @@ impl Pace {
     /// Like [`Pace::new`], but pauses only to enforce `bytes_per_second`.
     pub fn of_bytes(clock: &Arc<dyn Clock>, bytes_per_second: Option<NonZeroU64>) -> Self {
         Self {
-            rest_max: Duration::ZERO,
+            pause_max: Duration::ZERO,
             ..Self::new(clock, bytes_per_second)
         }
     }
@@ -49,23 +49,23 @@ impl Pace {
     pub async fn after(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_add(bytes);
         let worked = self.clock.monotonic().saturating_sub(self.since);
-        let rest = rest(worked, self.bytes, self.bytes_per_second, self.rest_max);
-        if rest >= REST_MIN {
-            self.clock.sleep(rest).await;
+        let pause = pause_for(worked, self.bytes, self.bytes_per_second, self.pause_max);
+        if pause >= PAUSE_MIN {
+            self.clock.sleep(pause).await;
             (self.since, self.bytes) = (self.clock.monotonic(), 0);
         }
     }
 }
 
-fn rest(
+fn pause_for(
     worked: Duration,
     bytes: u64,
     bytes_per_second: Option<NonZeroU64>,
     max: Duration,
 ) -> Duration {
     let micros = bytes_per_second.map_or(0, |limit| bytes.saturating_mul(1_000_000) / limit);
-    let owed = Duration::from_micros(micros).saturating_sub(worked);
-    worked.min(max).max(owed)
+    let rate_delay = Duration::from_micros(micros).saturating_sub(worked);
+    worked.min(max).max(rate_delay)
 }
 
 #[cfg(test)]
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rest_is_as_long_as_the_work_or_as_the_limit_asks() {
+    fn pause_matches_the_work_time_or_the_rate_limit() {
         let ms = Duration::from_millis;
         for (worked, bytes, limit, expected) in [
             (20, 1 << 30, 0, 20),
@@ -82,11 +82,11 @@ mod tests {
             (20, 1_000_000, 1_000_000, 980),
             (0, 5_000, 1_000, 5_000),
         ] {
-            let rest = rest(ms(worked), bytes, NonZeroU64::new(limit), REST_MAX);
-            assert_eq!(rest, ms(expected), "{worked} ms, {bytes} of {limit}");
+            let pause = pause_for(ms(worked), bytes, NonZeroU64::new(limit), PAUSE_MAX);
+            assert_eq!(pause, ms(expected), "{worked} ms, {bytes} of {limit}");
         }
-        assert_eq!(rest(ms(20), 1 << 30, None, Duration::ZERO), ms(0));
+        assert_eq!(pause_for(ms(20), 1 << 30, None, Duration::ZERO), ms(0));
         let limit = NonZeroU64::new(1_000);
-        assert_eq!(rest(ms(20), 1_000, limit, Duration::ZERO), ms(980));
+        assert_eq!(pause_for(ms(20), 1_000, limit, Duration::ZERO), ms(980));
     }
 }

@@ -34,8 +34,15 @@ use crate::runtime::BoxFuture;
 use crate::volume::FileRange;
 
 pub use commit::Commit;
-pub use requests::{Requests, Tally};
-pub use rewrite::{Left, Rewrite, Rewritten, Sieve};
+pub use requests::{RequestTotals, Requests};
+pub use rewrite::{CompactionFilter, Retained, Rewrite, Rewritten};
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    CompactionFilter as Sieve, FetchedBatch as Passed, ReadParams as Wanted,
+    RequestTotals as Tally, Retained as Left, fetch_by_reading as read_and_pass,
+};
 
 /// The outcome of a store call.
 pub type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
@@ -236,7 +243,7 @@ pub type LogBatches = Vec<(LogId, StoredBatch)>;
 
 /// A batch that the caller forwards whole, without inspecting it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Passed {
+pub enum FetchedBatch {
     /// A batch that was read and validated.
     Read(StoredBatch),
     /// The file location of a batch that was recently written or validated (`INV-S4`).
@@ -248,7 +255,7 @@ pub enum Passed {
     },
 }
 
-impl Passed {
+impl FetchedBatch {
     /// Last offset.
     pub fn last_offset(&self) -> i64 {
         match self {
@@ -268,7 +275,7 @@ impl Passed {
 
 /// The parameters of a read; see [`LogStore::read`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wanted {
+pub struct ReadParams {
     /// First offset.
     pub from: i64,
     /// The size limit, in bytes.
@@ -280,25 +287,25 @@ pub struct Wanted {
 }
 
 /// Implements [`LogStore::pass_on`] by reading every batch into memory.
-pub fn read_and_pass(
+pub fn fetch_by_reading(
     store: &dyn LogStore,
     id: LogId,
-    wanted: Wanted,
-) -> StoreFuture<'_, Vec<Passed>> {
-    pass_read(store, id, wanted)
+    params: ReadParams,
+) -> StoreFuture<'_, Vec<FetchedBatch>> {
+    read_into_memory(store, id, params)
 }
 
-fn pass_read<S: LogStore + ?Sized>(
+fn read_into_memory<S: LogStore + ?Sized>(
     store: &S,
     id: LogId,
-    wanted: Wanted,
-) -> StoreFuture<'_, Vec<Passed>> {
-    let read = if wanted.within {
-        store.read_within(id, wanted.from, wanted.max_bytes, wanted.upto)
+    params: ReadParams,
+) -> StoreFuture<'_, Vec<FetchedBatch>> {
+    let read = if params.within {
+        store.read_within(id, params.from, params.max_bytes, params.upto)
     } else {
-        store.read(id, wanted.from, wanted.max_bytes, wanted.upto)
+        store.read(id, params.from, params.max_bytes, params.upto)
     };
-    Box::pin(async move { Ok(read.await?.into_iter().map(Passed::Read).collect()) })
+    Box::pin(async move { Ok(read.await?.into_iter().map(FetchedBatch::Read).collect()) })
 }
 
 /// The size of a log, computed without I/O.
@@ -420,8 +427,8 @@ pub trait LogStore: Send + Sync + Debug + 'static {
 
     /// Like [`LogStore::read`] or [`LogStore::read_within`], for a caller that only forwards the
     /// batches. The store may return a batch's file location instead of its bytes.
-    fn pass_on(&self, id: LogId, wanted: Wanted) -> StoreFuture<'_, Vec<Passed>> {
-        pass_read(self, id, wanted)
+    fn pass_on(&self, id: LogId, params: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {
+        read_into_memory(self, id, params)
     }
 
     /// The first batch, in offset order, that does not end before `from` and whose largest

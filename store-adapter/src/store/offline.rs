@@ -36,7 +36,7 @@ pub async fn layouts(volume: &Arc<dyn Volume>) -> Result<Vec<(ShardId, Layout)>,
 
 #[cfg(feature = "sled")]
 async fn layout(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<Layout, StoreError> {
-    let kv = OfflineKv::lies_in(volume, shard).await?;
+    let kv = OfflineKv::exists_in(volume, shard).await?;
     Ok(if kv { Layout::Kv } else { Layout::Journal })
 }
 
@@ -142,12 +142,17 @@ impl StoredShard {
 
     /// The base offset of the next readable batch after an unreadable one at `offset`, if any.
     /// Always `None` for a database, because a corrupt database is rejected as a whole.
-    pub async fn behind(&self, id: LogId, offset: i64) -> Option<i64> {
+    pub async fn next_intact_offset(&self, id: LogId, offset: i64) -> Option<i64> {
         match self {
-            Self::Journal(shard) => shard.behind(id, offset).await,
+            Self::Journal(shard) => shard.next_intact_offset(id, offset).await,
             #[cfg(feature = "sled")]
             Self::Kv(_) => None,
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn behind(&self, id: LogId, offset: i64) -> Option<i64> {
+        self.next_intact_offset(id, offset).await
     }
 
     /// Reports corruption in the shard. With `deep`, also reads every byte of the journal files, or

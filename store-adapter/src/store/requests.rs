@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 /// Totals of one kind of request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Tally {
+pub struct RequestTotals {
     /// Finished requests, including failures.
     pub count: u64,
     /// Requests that failed or timed out.
@@ -22,21 +22,21 @@ pub struct Tally {
 /// Totals by operation.
 #[derive(Debug, Default)]
 #[non_exhaustive]
-pub struct Requests(Mutex<BTreeMap<&'static str, Tally>>);
+pub struct Requests(Mutex<BTreeMap<&'static str, RequestTotals>>);
 
 impl Requests {
     /// Counts a request. `bytes` is `None` if it failed.
     pub fn count(&self, operation: &'static str, time: Duration, bytes: Option<u64>) {
         let mut all = self.0.lock();
-        let tally = all.entry(operation).or_default();
-        tally.count += 1;
-        tally.failures += u64::from(bytes.is_none());
-        tally.time += time;
-        tally.bytes += bytes.unwrap_or(0);
+        let totals = all.entry(operation).or_default();
+        totals.count += 1;
+        totals.failures += u64::from(bytes.is_none());
+        totals.time += time;
+        totals.bytes += bytes.unwrap_or(0);
     }
 
     /// The totals so far.
-    pub fn totals(&self) -> BTreeMap<&'static str, Tally> {
+    pub fn totals(&self) -> BTreeMap<&'static str, RequestTotals> {
         self.0.lock().clone()
     }
 }

@@ -11,7 +11,7 @@ use crate::ids::{LeaderEpoch, LogId};
 
 /// The part of a batch that compaction keeps.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Left {
+pub enum Retained {
     /// Keep the batch unchanged.
     Whole,
     /// Remove the batch. Reads of its offsets return the next remaining batch.
@@ -22,14 +22,14 @@ pub enum Left {
 
 /// The compaction filter for one log. Its result must depend only on the batch, because a store may
 /// filter a batch twice, and batches in any order.
-pub trait Sieve: Send + Sync + Debug + 'static {
+pub trait CompactionFilter: Send + Sync + Debug + 'static {
     /// Returns the part of `batch` to keep.
-    fn sift(&self, batch: &StoredBatch) -> Left;
+    fn sift(&self, batch: &StoredBatch) -> Retained;
 
     /// Like [`Self::sift`], for a batch after a part of the log that was skipped. It must keep any
     /// record that hides a record in the skipped part.
-    fn sift_behind_unsifted(&self, _batch: &StoredBatch) -> Left {
-        Left::Whole
+    fn sift_behind_unsifted(&self, _batch: &StoredBatch) -> Retained {
+        Retained::Whole
     }
 
     /// Whether the compaction should continue. The store checks this before it replaces each part,
@@ -51,7 +51,7 @@ pub struct Rewrite {
     /// Whether to seal the active file first, so that everything below `upto` can be compacted.
     pub seal: bool,
     /// The compaction filter.
-    pub sieve: Arc<dyn Sieve>,
+    pub sieve: Arc<dyn CompactionFilter>,
     /// The limit on the average rate of reads and writes; `None` for no limit.
     pub bytes_per_second: Option<NonZeroU64>,
 }

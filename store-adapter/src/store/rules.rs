@@ -4,17 +4,17 @@ use super::{Bounds, Op, StoreError};
 use crate::ids::LeaderEpoch;
 
 impl Op {
-    /// Validates the operation and updates `bounds`. `held` is the log's acquired leader epoch.
+    /// Validates the operation and updates `bounds`. `acquired` is the log's acquired leader epoch.
     pub(crate) fn apply(
         &self,
-        held: Option<LeaderEpoch>,
+        acquired: Option<LeaderEpoch>,
         bounds: &mut Bounds,
         max_append: usize,
     ) -> Result<(), StoreError> {
         let Bounds { start, end } = *bounds;
         match self {
-            Self::Append(it) if held != Some(it.epoch) => return Err(StoreError::Fenced),
-            Self::Trim { epoch, .. } if held != Some(*epoch) => return Err(StoreError::Fenced),
+            Self::Append(it) if acquired != Some(it.epoch) => return Err(StoreError::Fenced),
+            Self::Trim { epoch, .. } if acquired != Some(*epoch) => return Err(StoreError::Fenced),
             Self::Append(append) => {
                 let header = append.batch.header();
                 if append.batch.total_len() > max_append {

@@ -36,7 +36,7 @@ fn rejected(why: &str) -> Error {
 }
 
 /// Adds the remedy to an error of webpki.
-pub(super) fn explained(error: webpki::Error) -> Error {
+pub(super) fn with_remedy(error: webpki::Error) -> Error {
     use webpki::Error as E;
     match error {
         E::UnknownIssuer => CertificateError::UnknownIssuer.into(),
@@ -118,11 +118,11 @@ impl Trust {
         } else {
             let all = ALGORITHMS.all.iter();
             let all: Vec<_> = all
-                .map(|it| OverOriginal(*it, rewritten.as_ref()))
+                .map(|it| VerifyOriginal(*it, rewritten.as_ref()))
                 .collect();
             let all: Vec<&dyn SignatureVerificationAlgorithm> =
                 all.iter().map(|it| it as _).collect();
-            let leaf = EndEntityCert::try_from(&readable).map_err(explained)?;
+            let leaf = EndEntityCert::try_from(&readable).map_err(with_remedy)?;
             // webpki does not check an intermediate's keyUsage.
             let (chain, others): (Vec<_>, Vec<_>) = chain.iter().cloned().partition(|it| is_ca(it));
             let mut known = self.entries.iter().chain(&others);
@@ -133,7 +133,7 @@ impl Trust {
                 leaf.verify_for_usage(&all, &self.roots.roots, &chain, now, usage, None, None);
             path.map_err(|error| match error {
                 webpki::Error::UnknownIssuer if known.any(is_issuer) => rejected(NOT_A_CA),
-                error => explained(error),
+                error => with_remedy(error),
             })?;
         }
         match host {
@@ -166,12 +166,12 @@ fn check_dates(certificate: &Certificate<'_>, time: UnixTime) -> Result<(), Erro
 
 /// Verifies the signature of a rewritten certificate over the bytes that its issuer signed.
 #[derive(Debug)]
-struct OverOriginal<'a>(
+struct VerifyOriginal<'a>(
     &'static dyn SignatureVerificationAlgorithm,
     Option<&'a Rewritten>,
 );
 
-impl SignatureVerificationAlgorithm for OverOriginal<'_> {
+impl SignatureVerificationAlgorithm for VerifyOriginal<'_> {
     fn verify_signature(
         &self,
         key: &[u8],

@@ -12,7 +12,7 @@ use webpki::RawPublicKeyEntity;
 
 use super::certificate::Certificate;
 use super::curves::ALGORITHMS;
-use super::trust::{MALFORMED, Peer, Trust, explained};
+use super::trust::{MALFORMED, Peer, Trust, with_remedy};
 
 /// Checks a server's certificate as strictly as a client's settings require. The server must always
 /// prove that it has the certificate's key, because channel binding relies on that.
@@ -152,7 +152,7 @@ fn verify_tls12(
     key: &SubjectPublicKeyInfoDer<'_>,
     signature: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let key = RawPublicKeyEntity::try_from(key).map_err(explained)?;
+    let key = RawPublicKeyEntity::try_from(key).map_err(with_remedy)?;
     let schemes = ALGORITHMS.mapping.iter();
     let algorithms = schemes.filter(|it| it.0 == signature.scheme);
     let mut error = PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme.into();
@@ -160,8 +160,8 @@ fn verify_tls12(
     for algorithm in algorithms.flat_map(|it| it.1) {
         match key.verify_signature(*algorithm, message, signature.signature()) {
             Ok(()) => return Ok(HandshakeSignatureValid::assertion()),
-            Err(bad @ webpki::Error::InvalidSignatureForPublicKey) => return Err(explained(bad)),
-            Err(other) => error = explained(other),
+            Err(bad @ webpki::Error::InvalidSignatureForPublicKey) => return Err(with_remedy(bad)),
+            Err(other) => error = with_remedy(other),
         }
     }
     Err(error)
@@ -175,7 +175,7 @@ fn verify_tls13(
     let outcome = crypto::verify_tls13_signature_with_raw_key(message, key, signature, &ALGORITHMS);
     outcome.map_err(|error| match error {
         Error::InvalidCertificate(rustls::CertificateError::BadSignature) => {
-            explained(webpki::Error::InvalidSignatureForPublicKey)
+            with_remedy(webpki::Error::InvalidSignatureForPublicKey)
         }
         other => other,
     })

@@ -13,75 +13,75 @@ use super::{
 };
 
 /// Maximum size in bytes of an underlying file that can be changed, which copies it into memory.
-const WRITTEN_MAX: u64 = 64 << 20;
+const COPY_UP_MAX: u64 = 64 << 20;
 
 type Handle = Arc<dyn VolumeFile>;
 
 /// An underlying volume that is never modified, with an in-memory layer of changes.
 #[derive(Debug)]
 pub struct Overlay {
-    below: Arc<dyn Volume>,
+    lower: Arc<dyn Volume>,
     /// Files that were created or modified.
-    over: MemoryVolume,
+    upper: MemoryVolume,
     /// Paths that are hidden in the underlying volume, because they were removed or renamed.
-    gone: Mutex<BTreeSet<VolumePath>>,
+    hidden: Mutex<BTreeSet<VolumePath>>,
 }
 
 impl Overlay {
-    /// An overlay of `below` with no changes.
-    pub fn new(below: Arc<dyn Volume>) -> Self {
+    /// An overlay of `lower` with no changes.
+    pub fn new(lower: Arc<dyn Volume>) -> Self {
         Self {
-            below,
-            over: MemoryVolume::new(),
-            gone: Mutex::default(),
+            lower,
+            upper: MemoryVolume::new(),
+            hidden: Mutex::default(),
         }
     }
 
-    fn is_gone(&self, path: &VolumePath) -> bool {
-        self.gone.lock().contains(path)
+    fn is_hidden(&self, path: &VolumePath) -> bool {
+        self.hidden.lock().contains(path)
     }
 
     /// Opens an underlying file, unless it is hidden.
-    async fn open_below(&self, path: &VolumePath) -> Result<Handle, VolumeError> {
-        if self.is_gone(path) {
+    async fn open_lower(&self, path: &VolumePath) -> Result<Handle, VolumeError> {
+        if self.is_hidden(path) {
             return Err(not_found(path));
         }
-        let file = self.below.open(path).await?;
-        Ok(Arc::new(Below(file)))
+        let file = self.lower.open(path).await?;
+        Ok(Arc::new(LowerFile(file)))
     }
 
     /// Lists an underlying directory, without its hidden entries.
-    async fn list_below(&self, dir: &VolumePath) -> Result<Vec<DirEntry>, VolumeError> {
-        if self.is_gone(dir) {
+    async fn list_lower(&self, dir: &VolumePath) -> Result<Vec<DirEntry>, VolumeError> {
+        if self.is_hidden(dir) {
             return Err(not_found(dir));
         }
-        let mut names = self.below.list(dir).await?;
-        names.retain(|entry| !self.is_gone(&dir.join(&entry.name)));
+        let mut names = self.lower.list(dir).await?;
+        names.retain(|entry| !self.is_hidden(&dir.join(&entry.name)));
         Ok(names)
     }
 
     /// Creates the parent of `path` in memory, if it exists in the underlying volume.
     async fn make_parent(&self, path: &VolumePath) -> Result<(), VolumeError> {
         let dir = path.parent();
-        match self.list_below(&dir).await {
-            Ok(_) => self.over.create_dir_all(&dir).await,
+        match self.list_lower(&dir).await {
+            Ok(_) => self.upper.create_dir_all(&dir).await,
             Err(VolumeError::NotFound { .. }) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
     /// Copies an underlying file into memory.
-    async fn lift(&self, path: &VolumePath) -> Result<(), VolumeError> {
-        let file = self.open_below(path).await?;
+    async fn copy_up(&self, path: &VolumePath) -> Result<(), VolumeError> {
+        let file = self.open_lower(path).await?;
         let len = file.size().await?;
-        if len > WRITTEN_MAX {
-            let (path, max) = (path.to_string(), WRITTEN_MAX);
+        if len > COPY_UP_MAX {
+            let (path, max) = (path.to_string(), COPY_UP_MAX);
             return Err(VolumeError::TooLarge { path, len, max });
         }
         let content = file.read_at(0, usize::try_from(len).unwrap_or(usize::MAX));
         let content = content.await?;
         self.make_parent(path).await?;
-        let copy = self.over.create_new(path).await?;
+        let copy = self.upper.create_new(path).await?;
         copy.write_at(0, &[content]).await
     }
 }
@@ -89,7 +89,7 @@ impl Overlay {
 impl Volume for Overlay {
     fn create_new<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Handle> {
         Box::pin(async move {
-            match self.open_below(path).await {
+            match self.open_lower(path).await {
                 Err(VolumeError::NotFound { .. }) => {}
                 Err(error) => return Err(error),
                 Ok(_) => {
@@ -98,14 +98,14 @@ impl Volume for Overlay {
                 }
             }
             self.make_parent(path).await?;
-            self.over.create_new(path).await
+            self.upper.create_new(path).await
         })
     }
 
     fn open<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Handle> {
         Box::pin(async move {
-            match self.over.open(path).await {
-                Err(VolumeError::NotFound { .. }) => self.open_below(path).await,
+            match self.upper.open(path).await {
+                Err(VolumeError::NotFound { .. }) => self.open_lower(path).await,
                 found => found,
             }
         })
@@ -113,10 +113,10 @@ impl Volume for Overlay {
 
     fn open_write<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Handle> {
         Box::pin(async move {
-            match self.over.open_write(path).await {
+            match self.upper.open_write(path).await {
                 Err(VolumeError::NotFound { .. }) => {
-                    self.lift(path).await?;
-                    self.over.open_write(path).await
+                    self.copy_up(path).await?;
+                    self.upper.open_write(path).await
                 }
                 found => found,
             }
@@ -125,9 +125,9 @@ impl Volume for Overlay {
 
     fn read<'a>(&'a self, path: &'a VolumePath, max: u64) -> VolumeFuture<'a, Bytes> {
         Box::pin(async move {
-            match self.over.read(path, max).await {
-                Err(VolumeError::NotFound { .. }) if self.is_gone(path) => Err(not_found(path)),
-                Err(VolumeError::NotFound { .. }) => self.below.read(path, max).await,
+            match self.upper.read(path, max).await {
+                Err(VolumeError::NotFound { .. }) if self.is_hidden(path) => Err(not_found(path)),
+                Err(VolumeError::NotFound { .. }) => self.lower.read(path, max).await,
                 found => found,
             }
         })
@@ -135,26 +135,26 @@ impl Volume for Overlay {
 
     fn rename<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, ()> {
         Box::pin(async move {
-            match self.over.open(from).await {
+            match self.upper.open(from).await {
                 Ok(_) => {}
-                Err(VolumeError::NotFound { .. }) => self.lift(from).await?,
+                Err(VolumeError::NotFound { .. }) => self.copy_up(from).await?,
                 Err(error) => return Err(error),
             }
             self.make_parent(to).await?;
-            self.over.rename(from, to).await?;
-            self.gone.lock().insert(from.clone());
+            self.upper.rename(from, to).await?;
+            self.hidden.lock().insert(from.clone());
             Ok(())
         })
     }
 
     fn remove<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()> {
         Box::pin(async move {
-            match self.over.remove(path).await {
+            match self.upper.remove(path).await {
                 Ok(()) => {}
-                Err(VolumeError::NotFound { .. }) => drop(self.open_below(path).await?),
+                Err(VolumeError::NotFound { .. }) => drop(self.open_lower(path).await?),
                 Err(error) => return Err(error),
             }
-            self.gone.lock().insert(path.clone());
+            self.hidden.lock().insert(path.clone());
             Ok(())
         })
     }
@@ -168,32 +168,32 @@ impl Volume for Overlay {
                     cause: "directory not empty".to_owned(),
                 });
             }
-            match self.over.remove_dir(path).await {
+            match self.upper.remove_dir(path).await {
                 Err(VolumeError::NotFound { .. }) | Ok(()) => {}
                 Err(error) => return Err(error),
             }
-            self.gone.lock().insert(path.clone());
+            self.hidden.lock().insert(path.clone());
             Ok(())
         })
     }
 
     fn list<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, Vec<DirEntry>> {
         Box::pin(async move {
-            let below = self.list_below(dir).await;
-            match (below, self.over.list(dir).await) {
-                (Ok(below), Ok(over)) => {
-                    let both: BTreeSet<DirEntry> = below.into_iter().chain(over).collect();
+            let lower = self.list_lower(dir).await;
+            match (lower, self.upper.list(dir).await) {
+                (Ok(lower), Ok(upper)) => {
+                    let both: BTreeSet<DirEntry> = lower.into_iter().chain(upper).collect();
                     Ok(both.into_iter().collect())
                 }
-                (Err(VolumeError::NotFound { .. }), over) => over,
-                (Ok(below), Err(VolumeError::NotFound { .. })) => Ok(below),
+                (Err(VolumeError::NotFound { .. }), upper) => upper,
+                (Ok(lower), Err(VolumeError::NotFound { .. })) => Ok(lower),
                 (Err(error), _) | (_, Err(error)) => Err(error),
             }
         })
     }
 
     fn create_dir_all<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()> {
-        Box::pin(self.over.create_dir_all(dir))
+        Box::pin(self.upper.create_dir_all(dir))
     }
 
     fn sync_dir<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()> {
@@ -201,15 +201,15 @@ impl Volume for Overlay {
     }
 
     fn space(&self) -> VolumeFuture<'_, Space> {
-        self.below.space()
+        self.lower.space()
     }
 }
 
 /// A file of the underlying volume.
 #[derive(Debug)]
-struct Below(Handle);
+struct LowerFile(Handle);
 
-impl VolumeFile for Below {
+impl VolumeFile for LowerFile {
     /// Cannot modify the file, which was opened read-only.
     fn write_at<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()> {
         self.0.write_at(offset, parts)

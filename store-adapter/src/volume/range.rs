@@ -37,8 +37,8 @@ impl OpenFile {
 impl FileRange {
     /// `len` bytes of `file` from `offset` on.
     pub(super) fn new(file: &Arc<OpenFile>, offset: u64, len: usize) -> Option<Self> {
-        let able = cfg!(target_os = "linux") && !file.failed.load(Ordering::Relaxed);
-        able.then(|| Self {
+        let supported = cfg!(target_os = "linux") && !file.failed.load(Ordering::Relaxed);
+        supported.then(|| Self {
             file: Arc::clone(file),
             offset,
             len,
@@ -70,7 +70,7 @@ impl FileRange {
                 sent => break sent?,
             }
         };
-        self.take(sent)?;
+        self.advance(sent)?;
         Ok(sent)
     }
 
@@ -92,7 +92,7 @@ impl FileRange {
             match rustix::io::pread(&self.file.fd, spare_capacity(&mut buffer), rest.offset) {
                 Err(Errno::INTR) => {}
                 // The buffer's capacity, and so the read, may exceed the range.
-                read => rest.take(read?.min(rest.len))?,
+                read => rest.advance(read?.min(rest.len))?,
             }
         }
         buffer.truncate(self.len);
@@ -128,13 +128,13 @@ impl FileRange {
     pub fn read_ahead(&self) {
         #[cfg(target_os = "linux")]
         if let len @ Some(_) = std::num::NonZeroU64::new(self.len as u64) {
-            let soon = rustix::fs::Advice::WillNeed;
+            let advice = rustix::fs::Advice::WillNeed;
             // This is only a hint; the actual read reports any error.
-            rustix::fs::fadvise(&self.file.fd, self.offset, len, soon).unwrap_or_default();
+            rustix::fs::fadvise(&self.file.fd, self.offset, len, advice).unwrap_or_default();
         }
     }
 
-    fn take(&mut self, count: usize) -> io::Result<()> {
+    fn advance(&mut self, count: usize) -> io::Result<()> {
         if count == 0 && self.len > 0 {
             return Err(self.failed(io::ErrorKind::UnexpectedEof.into()));
         }
@@ -151,8 +151,8 @@ impl FileRange {
 
 impl PartialEq for FileRange {
     fn eq(&self, other: &Self) -> bool {
-        let place = |range: &Self| (range.offset, range.len);
-        Arc::ptr_eq(&self.file, &other.file) && place(self) == place(other)
+        let span = |range: &Self| (range.offset, range.len);
+        Arc::ptr_eq(&self.file, &other.file) && span(self) == span(other)
     }
 }
 
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_socket_takes_a_part_and_the_rest_later() {
+    fn send_resumes_after_the_socket_buffer_fills() {
         let dir = tempfile::tempdir().unwrap();
         let volume = PosixVolume::open(dir.path()).unwrap();
         let content: Vec<u8> = (0..3_000_000_u32)
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_file_does_not_have_is_an_error() {
+    fn range_past_the_end_of_the_file_fails() {
         let dir = tempfile::tempdir().unwrap();
         let volume = PosixVolume::open(dir.path()).unwrap();
         let open = file(&volume, "a", b"0123456789");
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_has_gone_is_an_error() {
+    fn send_to_a_closed_socket_fails() {
         let dir = tempfile::tempdir().unwrap();
         let volume = PosixVolume::open(dir.path()).unwrap();
         let open = file(&volume, "a", b"0123456789");

@@ -17,13 +17,13 @@ use super::{
 use crate::runtime::{BoxFuture, Env};
 
 /// Interval between free space checks while the volume is full.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Free bytes, beyond the reserve, that are needed to leave the full state.
-const ENOUGH: u64 = 1 << 20;
+const RECOVERY_MARGIN: u64 = 1 << 20;
 /// Time without a rejected write that is needed to leave the full state.
-const CALM: Duration = Duration::from_secs(2);
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// Maximum size of the reserve file in bytes.
-const HELD_MAX: u64 = 16 << 20;
+const RESERVE_FILE_MAX: u64 = 16 << 20;
 
 /// Disk space that appends must leave free for work that has to continue on a full disk: trims,
 /// deletions, offset commits, snapshots, and rewrites that reclaim space.
@@ -46,8 +46,13 @@ impl Reserve {
     const SMALL: u64 = 1 << 20;
 
     /// Whether free space is below the reserve, so that appends must be rejected.
-    pub fn is_touched(self, space: Space) -> bool {
+    pub fn is_breached(self, space: Space) -> bool {
         space.free < self.bytes(space.total)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn is_touched(self, space: Space) -> bool {
+        self.is_breached(space)
     }
 
     /// Whether there is space for a copy of `bytes` that may reclaim nothing. It must leave half of
@@ -95,13 +100,13 @@ struct State {
     env: Env,
     full: watch::Sender<bool>,
     /// When a write was last rejected for lack of space, in ms of the monotonic clock.
-    refused_ms: AtomicU64,
+    last_rejected_ms: AtomicU64,
     volume: Arc<dyn Volume>,
     reserve: Reserve,
     /// The path of the reserve file, if one is configured.
-    held: OnceLock<VolumePath>,
+    reserve_file: OnceLock<VolumePath>,
     /// Whether the reserve file currently holds its space.
-    holds: AtomicBool,
+    is_allocated: AtomicBool,
     syncs: Arc<SyncCounters>,
 }
 
@@ -117,90 +122,100 @@ impl SpaceWatch {
             reserve,
             env: env.clone(),
             full: watch::Sender::new(false),
-            refused_ms: AtomicU64::new(0),
+            last_rejected_ms: AtomicU64::new(0),
             volume,
-            held: OnceLock::new(),
-            holds: AtomicBool::new(false),
+            reserve_file: OnceLock::new(),
+            is_allocated: AtomicBool::new(false),
             syncs: Arc::default(),
         }))
     }
 
     /// Keeps a reserve file at `path`, provided that there is space for both it and the reserve. A
     /// file from an earlier process is reused, or removed if there is no reserve.
-    pub async fn hold_room(&self, path: VolumePath) {
+    pub async fn keep_reserve_file(&self, path: VolumePath) {
         let watch = self.clone();
-        let task = Box::pin(async move { watch.begin_to_hold(path).await });
-        self.in_io(task).await;
+        let task = Box::pin(async move { watch.init_reserve_file(path).await });
+        self.run_in_io_task(task).await;
     }
 
-    async fn begin_to_hold(&self, path: VolumePath) {
+    #[doc(hidden)] // Released name.
+    pub async fn hold_room(&self, path: VolumePath) {
+        self.keep_reserve_file(path).await
+    }
+
+    async fn init_reserve_file(&self, path: VolumePath) {
         let volume = &self.0.volume;
         let (space, found) = (volume.space().await, volume.open(&path).await.is_ok());
         let Ok(space) = space else { return };
-        if self.held_bytes(space) > 0 {
-            let path = self.0.held.get_or_init(|| path);
-            self.0.holds.store(found, Ordering::Relaxed);
+        if self.reserve_file_bytes(space) > 0 {
+            let path = self.0.reserve_file.get_or_init(|| path);
+            self.0.is_allocated.store(found, Ordering::Relaxed);
             if found || self.has_enough(space) {
-                self.take_room(path, space).await;
+                self.allocate_reserve_file(path, space).await;
             }
         } else if found && let Err(error) = volume.remove(&path).await {
             tracing::warn!(%error, "failed to remove unused disk reserve file");
         }
     }
 
-    async fn take_room(&self, path: &VolumePath, space: Space) {
+    async fn allocate_reserve_file(&self, path: &VolumePath, space: Space) {
         let volume = &self.0.volume;
         let file = match volume.open_write(path).await {
             Err(error) if error.is_not_found() => volume.create_new(path).await,
             file => file,
         };
         let taken = match file {
-            Ok(file) => file.occupy(self.held_bytes(space)).await,
+            Ok(file) => file.occupy(self.reserve_file_bytes(space)).await,
             Err(error) => Err(error),
         };
         match taken {
-            Ok(()) => self.0.holds.store(true, Ordering::Relaxed),
+            Ok(()) => self.0.is_allocated.store(true, Ordering::Relaxed),
             Err(error) => tracing::debug!(%error, "failed to allocate the disk reserve file"),
         }
     }
 
     /// Releases the reserve file if free space is below its size. Call it before a deletion, which
     /// must write before it frees any space.
-    pub async fn make_way(&self) {
-        if !self.0.holds.load(Ordering::Relaxed) {
+    pub async fn release_reserve_file(&self) {
+        if !self.0.is_allocated.load(Ordering::Relaxed) {
             return;
         }
         let watch = self.clone();
-        let task = Box::pin(async move { watch.give_room().await });
-        self.in_io(task).await;
+        let task = Box::pin(async move { watch.remove_reserve_file_if_low().await });
+        self.run_in_io_task(task).await;
     }
 
-    async fn give_room(&self) {
+    #[doc(hidden)] // Released name.
+    pub async fn make_way(&self) {
+        self.release_reserve_file().await
+    }
+
+    async fn remove_reserve_file_if_low(&self) {
         let volume = &self.0.volume;
-        let (Some(path), Ok(space)) = (self.0.held.get(), volume.space().await) else {
+        let (Some(path), Ok(space)) = (self.0.reserve_file.get(), volume.space().await) else {
             return;
         };
-        let scarce = space.free < self.held_bytes(space);
-        if !scarce || !self.0.holds.swap(false, Ordering::Relaxed) {
+        let scarce = space.free < self.reserve_file_bytes(space);
+        if !scarce || !self.0.is_allocated.swap(false, Ordering::Relaxed) {
             return;
         }
         match volume.remove(path).await {
             Err(error) if !error.is_not_found() => {
                 tracing::warn!(%error, "failed to release the disk reserve file for deletions");
-                self.0.holds.store(true, Ordering::Relaxed);
+                self.0.is_allocated.store(true, Ordering::Relaxed);
             }
             _ => {
                 tracing::warn!(
                     %path,
                     "released the disk reserve file so that deletions can proceed"
                 );
-                self.refused(path.as_str());
+                self.mark_full(path.as_str());
             }
         }
     }
 
     /// Runs `steps` in an I/O task and waits for it.
-    async fn in_io(&self, steps: BoxFuture<'static, ()>) {
+    async fn run_in_io_task(&self, steps: BoxFuture<'static, ()>) {
         let (done, ended) = oneshot::channel();
         let task = Box::pin(async move {
             steps.await;
@@ -211,8 +226,8 @@ impl SpaceWatch {
         ended.await.unwrap_or_default();
     }
 
-    fn held_bytes(&self, space: Space) -> u64 {
-        self.0.reserve.bytes(space.total).min(HELD_MAX)
+    fn reserve_file_bytes(&self, space: Space) -> u64 {
+        self.0.reserve.bytes(space.total).min(RESERVE_FILE_MAX)
     }
 
     /// The sync counters of the [`SpaceWatch::watched`] volume.
@@ -237,9 +252,9 @@ impl SpaceWatch {
     }
 
     /// Marks the volume as full, because there was no space for a write to `path`.
-    pub fn refused(&self, path: &str) {
+    pub fn mark_full(&self, path: &str) {
         let now = ms(self.0.env.clock.monotonic());
-        self.0.refused_ms.store(now, Ordering::Relaxed);
+        self.0.last_rejected_ms.store(now, Ordering::Relaxed);
         let begins = self.0.full.send_if_modified(|full| {
             let begins = !*full;
             *full = true;
@@ -254,17 +269,22 @@ impl SpaceWatch {
         }
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn refused(&self, path: &str) {
+        self.mark_full(path)
+    }
+
     /// Polls the free space until the volume is no longer full.
     async fn until_free(&self) {
         let clock = &self.0.env.clock;
         loop {
-            clock.sleep(LOOK).await;
-            let refused = self.0.refused_ms.load(Ordering::Relaxed);
-            let calm = ms(clock.monotonic()).saturating_sub(refused) >= ms(CALM);
+            clock.sleep(CHECK_INTERVAL).await;
+            let rejected_ms = self.0.last_rejected_ms.load(Ordering::Relaxed);
+            let is_quiet = ms(clock.monotonic()).saturating_sub(rejected_ms) >= ms(QUIET_PERIOD);
             match self.0.volume.space().await {
-                Ok(space) if self.has_enough(space) && calm => {
-                    if let Some(path) = self.0.held.get() {
-                        self.take_room(path, space).await;
+                Ok(space) if self.has_enough(space) && is_quiet => {
+                    if let Some(path) = self.0.reserve_file.get() {
+                        self.allocate_reserve_file(path, space).await;
                     }
                     // Log first, so that anyone who observes the change finds it in the log.
                     tracing::info!(free = space.free, "disk space is available again");
@@ -278,29 +298,32 @@ impl SpaceWatch {
     }
 
     fn has_enough(&self, space: Space) -> bool {
-        let holds = self.0.holds.load(Ordering::Relaxed);
-        let to_hold = self.0.held.get().filter(|_| !holds);
-        let to_hold = to_hold.map_or(0, |_| self.held_bytes(space));
+        let is_allocated = self.0.is_allocated.load(Ordering::Relaxed);
+        let to_allocate = self.0.reserve_file.get().filter(|_| !is_allocated);
+        let to_allocate = to_allocate.map_or(0, |_| self.reserve_file_bytes(space));
         let reserve = self.0.reserve.bytes(space.total);
-        space.free >= ENOUGH.saturating_add(reserve).saturating_add(to_hold)
+        space.free
+            >= RECOVERY_MARGIN
+                .saturating_add(reserve)
+                .saturating_add(to_allocate)
     }
 
-    fn note<T>(&self, outcome: Result<T, VolumeError>) -> Result<T, VolumeError> {
+    fn observe<T>(&self, outcome: Result<T, VolumeError>) -> Result<T, VolumeError> {
         if let Err(VolumeError::NoSpace { path }) = &outcome {
-            self.refused(path);
+            self.mark_full(path);
         }
         outcome
     }
 
     fn step<'a, T: 'a>(&'a self, step: VolumeFuture<'a, T>) -> VolumeFuture<'a, T> {
-        Box::pin(async move { self.note(step.await) })
+        Box::pin(async move { self.observe(step.await) })
     }
 
     fn open<'a>(
         &'a self,
         step: VolumeFuture<'a, Arc<dyn VolumeFile>>,
     ) -> VolumeFuture<'a, Arc<dyn VolumeFile>> {
-        Box::pin(async move { Ok(self.file(self.note(step.await)?)) })
+        Box::pin(async move { Ok(self.file(self.observe(step.await)?)) })
     }
 
     fn file(&self, inner: Arc<dyn VolumeFile>) -> Arc<dyn VolumeFile> {
@@ -414,7 +437,7 @@ mod tests {
     use crate::volume::MemoryVolume;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_full_volume_is_known_until_it_has_space() {
+    async fn volume_is_reported_full_until_space_is_freed() {
         let memory = MemoryVolume::new();
         let watch = SpaceWatch::new(&Env::real(), Arc::new(memory.clone()));
         let volume = watch.watched();
@@ -436,43 +459,43 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn room_is_held_until_a_deletion_needs_it_and_taken_again() {
+    async fn reserve_file_is_released_for_a_deletion_and_recreated() {
         let memory = MemoryVolume::new();
         let watch =
             |reserve| SpaceWatch::with_reserve(&Env::real(), Arc::new(memory.clone()), reserve);
         let path = VolumePath::root().join("held");
-        let is_there = async || memory.open(&path).await.is_ok();
+        let exists = async || memory.open(&path).await.is_ok();
         let first = watch(Reserve::Bytes(4 << 20));
         // There is space for the reserve file or for the reserve, but not for both.
         memory.set_total(8 << 20);
-        first.hold_room(path.clone()).await;
-        assert!(!is_there().await);
+        first.keep_reserve_file(path.clone()).await;
+        assert!(!exists().await);
         memory.set_total(1 << 30);
         let watched = watch(Reserve::Bytes(4 << 20));
-        watched.hold_room(path.clone()).await;
-        assert!(is_there().await);
+        watched.keep_reserve_file(path.clone()).await;
+        assert!(exists().await);
         // Free space equal to the file's size is enough for a deletion.
         memory.set_total(4 << 20);
-        watched.make_way().await;
-        assert!(is_there().await && !watched.is_full());
+        watched.release_reserve_file().await;
+        assert!(exists().await && !watched.is_full());
         memory.set_total((4 << 20) - 1);
-        watched.make_way().await;
-        assert!(!is_there().await && watched.is_full());
+        watched.release_reserve_file().await;
+        assert!(!exists().await && watched.is_full());
         let mut changes = watched.changes();
         memory.set_total(1 << 30);
         changes.wait_for(|full| !*full).await.unwrap();
-        assert!(is_there().await);
+        assert!(exists().await);
         // The next process reuses the file, even on a full volume.
         memory.set_total(1);
         let next = watch(Reserve::Bytes(4 << 20));
-        next.hold_room(path.clone()).await;
-        assert!(is_there().await);
-        watch(Reserve::None).hold_room(path.clone()).await;
-        assert!(!is_there().await);
+        next.keep_reserve_file(path.clone()).await;
+        assert!(exists().await);
+        watch(Reserve::None).keep_reserve_file(path.clone()).await;
+        assert!(!exists().await);
     }
 
     #[test]
-    fn a_copy_leaves_half_of_what_is_reserved() {
+    fn copy_must_leave_half_of_the_reserve_free() {
         let space = Space {
             free: 60 << 20,
             total: 1000 << 20,
@@ -501,7 +524,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn syncs_are_counted_by_what_is_synced() {
+    async fn file_and_directory_syncs_are_counted_separately() {
         let watch = SpaceWatch::new(&Env::real(), Arc::new(MemoryVolume::new()));
         let volume = watch.watched();
         let path = VolumePath::root().join("a");

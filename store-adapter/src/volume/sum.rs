@@ -8,8 +8,15 @@
 
 use bytes::Bytes;
 
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    CHECKSUM_LEN as SUM_LEN, ChecksumMismatch as WrongSum, append_checksum as add_sum,
+    verify_checksum as check_sum, with_checksum as with_sum,
+};
+
 /// Length of an encoded checksum in bytes.
-pub const SUM_LEN: usize = 32;
+pub const CHECKSUM_LEN: usize = 32;
 
 const ZERO: u8 = b' ';
 const ONE: u8 = b'\t';
@@ -17,21 +24,21 @@ const ONE: u8 = b'\t';
 /// A file's content does not match its checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "checksum mismatch; if you edited this file, remove its {SUM_LEN} trailing whitespace \
+    "checksum mismatch; if you edited this file, remove its {CHECKSUM_LEN} trailing whitespace \
      characters"
 )]
-pub struct WrongSum;
+pub struct ChecksumMismatch;
 
 /// Returns `json` followed by its checksum. `json` must not end in whitespace.
-pub fn with_sum(json: &[u8]) -> Bytes {
-    let mut bytes = Vec::with_capacity(json.len() + SUM_LEN);
+pub fn with_checksum(json: &[u8]) -> Bytes {
+    let mut bytes = Vec::with_capacity(json.len() + CHECKSUM_LEN);
     bytes.extend_from_slice(json);
-    add_sum(&mut bytes);
+    append_checksum(&mut bytes);
     bytes.into()
 }
 
 /// Appends the checksum to `json`, which must not end in whitespace.
-pub fn add_sum(json: &mut Vec<u8>) {
+pub fn append_checksum(json: &mut Vec<u8>) {
     let sum = crc32c::crc32c(json);
     let bits = (0..u32::BITS).rev().map(|bit| sum >> bit & 1);
     json.extend(bits.map(|bit| if bit == 0 { ZERO } else { ONE }));
@@ -41,11 +48,11 @@ pub fn add_sum(json: &mut Vec<u8>) {
 ///
 /// # Errors
 /// If the checksum does not match the content.
-pub fn check_sum(bytes: &[u8]) -> Result<(), WrongSum> {
+pub fn verify_checksum(bytes: &[u8]) -> Result<(), ChecksumMismatch> {
     let json = bytes.trim_ascii_end();
     let blanks = bytes.get(json.len()..).unwrap_or_default();
     let known = |blank: &u8| matches!(*blank, ZERO | ONE);
-    if blanks.len() != SUM_LEN || !blanks.iter().all(known) {
+    if blanks.len() != CHECKSUM_LEN || !blanks.iter().all(known) {
         // The checksum is absent or malformed. Assuming a single fault, the content is intact.
         return Ok(());
     }
@@ -54,7 +61,7 @@ pub fn check_sum(bytes: &[u8]) -> Result<(), WrongSum> {
     if sum == crc32c::crc32c(json) {
         Ok(())
     } else {
-        Err(WrongSum)
+        Err(ChecksumMismatch)
     }
 }
 
@@ -65,8 +72,8 @@ mod tests {
     const JSON: &[u8] = br#"{"nextBlock":3000}"#;
 
     #[test]
-    fn the_sum_has_its_documented_form() {
-        let written = with_sum(JSON);
+    fn checksum_has_the_documented_format() {
+        let written = with_checksum(JSON);
         let blanks = String::from_utf8(written[JSON.len()..].to_vec()).unwrap();
         let shown = blanks.replace(' ', "0").replace('\t', "1");
         assert_eq!(shown, format!("{:032b}", crc32c::crc32c(JSON)));
@@ -75,26 +82,26 @@ mod tests {
     }
 
     #[test]
-    fn files_without_a_sum_are_believed() {
+    fn file_without_a_checksum_is_accepted() {
         for bytes in [&b""[..], JSON, b"{} ", b"{}\n", b"not json \t"] {
-            assert_eq!(check_sum(bytes), Ok(()));
+            assert_eq!(verify_checksum(bytes), Ok(()));
         }
     }
 
     #[test]
-    fn every_flip_is_found_or_leaves_the_content() {
-        let written = with_sum(JSON);
-        assert_eq!(check_sum(&written), Ok(()));
+    fn bit_flip_is_detected_or_leaves_the_content_intact() {
+        let written = with_checksum(JSON);
+        assert_eq!(verify_checksum(&written), Ok(()));
         for bit in 0..written.len() * 8 {
-            let mut damaged = written.to_vec();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            let same = damaged[..JSON.len()] == *JSON;
-            assert!(same || check_sum(&damaged).is_err(), "bit {bit}");
+            let mut corrupt = written.to_vec();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            let same = corrupt[..JSON.len()] == *JSON;
+            assert!(same || verify_checksum(&corrupt).is_err(), "bit {bit}");
         }
         for len in 0..written.len() {
             let (content, sum) = written.split_at(len);
             let whole = !sum.is_empty() && content.starts_with(JSON);
-            assert!(check_sum(content).is_ok(), "{len}");
+            assert!(verify_checksum(content).is_ok(), "{len}");
             assert_eq!(
                 serde_json::from_slice::<serde_json::Value>(content).is_ok(),
                 whole

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filled_file_takes_its_space() {
+    fn fill_allocates_disk_blocks() {
         let file = tempfile::tempfile().unwrap();
         let fd = file.try_clone().unwrap().into();
         for len in [100_000, 300_000] {

@@ -169,12 +169,12 @@ async fn live(layout: Layout, step: u64, (fault, behind): How) -> bool {
             .await;
     }
     let what = format!("step {step}, {fault:?}, behind {behind}");
-    if gate.has_come() {
+    if gate.has_triggered() {
         holds(&broker.store, &what).await;
     }
     // A failed close is equivalent to a kill.
     broker.store.close().await.ok();
-    let came = gate.has_come();
+    let came = gate.has_triggered();
     drop(broker);
     after(layout, dir.path(), &what).await;
     came

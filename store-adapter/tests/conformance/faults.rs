@@ -10,7 +10,7 @@ use store_adapter::conformance::gate::GateVolume;
 use store_adapter::ids::{BrokerId, OwnerEpoch};
 use store_adapter::runtime::Random;
 use store_adapter::store::{LogStore, StoreError};
-use store_adapter::volume::owned::{Area, OwnedFiles, PresentOwner};
+use store_adapter::volume::owned::{Area, CurrentOwner, OwnedFiles};
 use store_adapter::volume::{PosixVolume, Volume};
 
 use crate::stores::{self, Layout, SHARD};
@@ -104,7 +104,7 @@ pub(crate) async fn fenced_between_sync_and_answer(layout: Layout) {
     }
     let volume: Arc<dyn Volume> = Arc::new(PosixVolume::open(dir.path()).unwrap());
     gate.after_sync(Box::pin(async move {
-        let owner = PresentOwner {
+        let owner = CurrentOwner {
             epoch: OwnerEpoch {
                 assignment: 1,
                 instance: 7,

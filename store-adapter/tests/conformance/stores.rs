@@ -14,7 +14,8 @@ use store_adapter::journal::{JournalConfig, JournalCounters, JournalStore, SledI
 use store_adapter::kv::{KvConfig, KvStore};
 use store_adapter::runtime::Env;
 use store_adapter::store::{
-    Append, Bounds, Commit, Left, LogStore, Op, Rewrite, ShardInfo, Sieve, StoreError, StoredBatch,
+    Append, Bounds, Commit, CompactionFilter, LogStore, Op, Retained, Rewrite, ShardInfo,
+    StoreError, StoredBatch,
 };
 use store_adapter::volume::{PosixVolume, Volume};
 use uuid::Uuid;
@@ -208,12 +209,12 @@ impl Thirds {
     }
 }
 
-impl Sieve for Thirds {
-    fn sift(&self, batch: &StoredBatch) -> Left {
+impl CompactionFilter for Thirds {
+    fn sift(&self, batch: &StoredBatch) -> Retained {
         if Self::keeps(batch.base_offset) {
-            Left::Whole
+            Retained::Whole
         } else {
-            Left::Nothing
+            Retained::Nothing
         }
     }
 }

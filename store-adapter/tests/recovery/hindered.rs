@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use store_adapter::journal::{JournalConfig, JournalStore, MemoryIndex};
 use store_adapter::runtime::{BoxFuture, Env};
-use store_adapter::store::{Left, LogStore, Op, Rewrite, Sieve, StoredBatch};
+use store_adapter::store::{CompactionFilter, LogStore, Op, Retained, Rewrite, StoredBatch};
 use store_adapter::volume::Volume;
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 
@@ -25,16 +25,16 @@ async fn offsets(store: &JournalStore, partition: u32) -> Vec<i64> {
 #[derive(Debug)]
 struct Careful;
 
-impl Sieve for Careful {
-    fn sift(&self, _batch: &StoredBatch) -> Left {
-        Left::Nothing
+impl CompactionFilter for Careful {
+    fn sift(&self, _batch: &StoredBatch) -> Retained {
+        Retained::Nothing
     }
 
-    fn sift_behind_unsifted(&self, batch: &StoredBatch) -> Left {
+    fn sift_behind_unsifted(&self, batch: &StoredBatch) -> Retained {
         if batch.base_offset % 10 == 0 {
-            Left::Whole
+            Retained::Whole
         } else {
-            Left::Nothing
+            Retained::Nothing
         }
     }
 }
@@ -101,10 +101,10 @@ async fn compaction_needs_room_only_for_what_is_left() {
 #[derive(Debug, Default)]
 struct Withdrawn(AtomicBool);
 
-impl Sieve for Withdrawn {
-    fn sift(&self, batch: &StoredBatch) -> Left {
+impl CompactionFilter for Withdrawn {
+    fn sift(&self, batch: &StoredBatch) -> Retained {
         self.0.fetch_or(batch.base_offset == 20, Ordering::SeqCst);
-        Left::Nothing
+        Retained::Nothing
     }
 
     fn stands(&self) -> bool {

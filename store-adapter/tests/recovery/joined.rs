@@ -8,7 +8,9 @@ use store_adapter::journal::{
     FlushPolicy, JournalConfig, JournalCounters, JournalStore, MemoryIndex,
 };
 use store_adapter::runtime::{BoxFuture, Env};
-use store_adapter::store::{Left, LogStore, Op, Rewrite, Sieve, StoreError, StoredBatch};
+use store_adapter::store::{
+    CompactionFilter, LogStore, Op, Retained, Rewrite, StoreError, StoredBatch,
+};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 
 use crate::rewrite::{HoldFirst, StopAt};
@@ -30,9 +32,13 @@ const BORN: i64 = 5;
 #[derive(Debug)]
 struct All(bool);
 
-impl Sieve for All {
-    fn sift(&self, _batch: &StoredBatch) -> Left {
-        if self.0 { Left::Whole } else { Left::Nothing }
+impl CompactionFilter for All {
+    fn sift(&self, _batch: &StoredBatch) -> Retained {
+        if self.0 {
+            Retained::Whole
+        } else {
+            Retained::Nothing
+        }
     }
 }
 

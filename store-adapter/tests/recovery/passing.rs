@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use store_adapter::conformance::batch_of;
 use store_adapter::journal::{JournalStore, MemoryIndex};
 use store_adapter::runtime::{BoxFuture, Clock, Env};
-use store_adapter::store::{LogStore, Op, Passed, StoreError, Wanted};
+use store_adapter::store::{FetchedBatch, LogStore, Op, ReadParams, StoreError};
 use store_adapter::volume::PosixVolume;
 
 use crate::support::{EPOCH, add, config, log, open, submit_sized};
@@ -72,11 +72,11 @@ fn sent(offset: i64, size: usize) -> Bytes {
         .to_bytes()
 }
 
-async fn pass(store: &JournalStore, wanted: Wanted) -> Result<Vec<Passed>, StoreError> {
+async fn pass(store: &JournalStore, wanted: ReadParams) -> Result<Vec<FetchedBatch>, StoreError> {
     store.pass_on(log(0), wanted).await
 }
 
-const ALL: Wanted = Wanted {
+const ALL: ReadParams = ReadParams {
     from: 0,
     max_bytes: usize::MAX,
     upto: i64::MAX,
@@ -84,15 +84,15 @@ const ALL: Wanted = Wanted {
 };
 
 /// For each batch, whether it was returned as a file range.
-fn in_files(passed: &[Passed]) -> Vec<bool> {
-    let in_file = |passed: &Passed| matches!(passed, Passed::File { .. });
+fn in_files(passed: &[FetchedBatch]) -> Vec<bool> {
+    let in_file = |passed: &FetchedBatch| matches!(passed, FetchedBatch::File { .. });
     passed.iter().map(in_file).collect()
 }
 
-fn bytes(passed: &Passed) -> Bytes {
+fn bytes(passed: &FetchedBatch) -> Bytes {
     match passed {
-        Passed::Read(batch) => batch.bytes.clone(),
-        Passed::File { range, .. } => range.read().unwrap(),
+        FetchedBatch::Read(batch) => batch.bytes.clone(),
+        FetchedBatch::File { range, .. } => range.read().unwrap(),
     }
 }
 
@@ -131,7 +131,7 @@ async fn what_was_right_lately_is_found_without_asking_anybody() {
     let dir = tempfile::tempdir().unwrap();
     let sizes = [300_000, 40_000, 300_000, 100];
     let (store, clock) = filled(dir.path(), &sizes).await;
-    let large = Wanted { upto: 3, ..ALL };
+    let large = ReadParams { upto: 3, ..ALL };
     let at_once = |wanted| pass(&store, wanted).now_or_never();
     assert_eq!(in_files(&at_once(large).unwrap().unwrap()), [true; 3]);
     // The last one has to be read.
@@ -165,7 +165,7 @@ async fn less_than_256_kib_in_a_row_is_read() {
         (0, 319_999, false),
         (0, 320_000, true),
     ] {
-        let wanted = Wanted {
+        let wanted = ReadParams {
             from,
             max_bytes,
             ..ALL
@@ -183,7 +183,7 @@ async fn less_than_256_kib_in_a_row_is_read() {
 async fn the_limits_are_those_of_a_read() {
     let dir = tempfile::tempdir().unwrap();
     let (store, clock) = filled(dir.path(), &[300_000, 40_000, 300_000, 100]).await;
-    let wanted = |from, max_bytes, upto, within| Wanted {
+    let wanted = |from, max_bytes, upto, within| ReadParams {
         from,
         max_bytes,
         upto,
@@ -205,7 +205,7 @@ async fn the_limits_are_those_of_a_read() {
             (wanted(4, 1 << 20, 4, false), 4, 0),
         ] {
             let passed = pass(&store, wanted).await.unwrap();
-            let offsets: Vec<i64> = passed.iter().map(Passed::last_offset).collect();
+            let offsets: Vec<i64> = passed.iter().map(FetchedBatch::last_offset).collect();
             assert_eq!(
                 offsets,
                 (from..from + count).collect::<Vec<_>>(),
@@ -221,7 +221,7 @@ async fn the_limits_are_those_of_a_read() {
 async fn damage_is_seen_by_who_reads_and_a_minute_later_by_who_passes_on() {
     let dir = tempfile::tempdir().unwrap();
     let (store, clock) = filled(dir.path(), &[300_000, 300_000]).await;
-    let first = Wanted {
+    let first = ReadParams {
         max_bytes: 1,
         ..ALL
     };
@@ -248,7 +248,7 @@ async fn damage_is_seen_by_who_reads_and_a_minute_later_by_who_passes_on() {
     clock.seconds.fetch_add(61, Ordering::Relaxed);
     assert!(corrupt(pass(&store, first).await.map(drop)));
     // The other batch is intact.
-    let other = Wanted { from: 1, ..first };
+    let other = ReadParams { from: 1, ..first };
     for large in [false, true] {
         let passed = pass(&store, other).await.unwrap();
         assert_eq!(in_files(&passed), [large]);

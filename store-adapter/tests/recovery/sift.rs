@@ -8,7 +8,9 @@ use store_adapter::batch::BatchHeader;
 use store_adapter::ids::LeaderEpoch;
 use store_adapter::journal::{JournalStore, MemoryIndex, OfflineShard};
 use store_adapter::runtime::BoxFuture;
-use store_adapter::store::{Left, LogStore, Rewrite, Rewritten, Sieve, StoreError, StoredBatch};
+use store_adapter::store::{
+    CompactionFilter, LogStore, Retained, Rewrite, Rewritten, StoreError, StoredBatch,
+};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 use tokio::sync::Notify;
 
@@ -31,12 +33,12 @@ impl Every {
     }
 }
 
-impl Sieve for Every {
-    fn sift(&self, batch: &StoredBatch) -> Left {
+impl CompactionFilter for Every {
+    fn sift(&self, batch: &StoredBatch) -> Retained {
         if self.keeps(batch.base_offset) {
-            Left::Whole
+            Retained::Whole
         } else {
-            Left::Nothing
+            Retained::Nothing
         }
     }
 }

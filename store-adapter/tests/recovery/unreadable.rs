@@ -176,9 +176,9 @@ async fn what_is_left_of_a_damaged_log_is_read_offline() {
             assert!(shard.logs().all(|log| log.damaged.is_some()));
             let before = shard.batches(log(0), 0).await.unwrap();
             let error = shard.batches(log(0), 2).await;
-            let behind = shard.behind(log(0), 2).await;
+            let behind = shard.next_intact_offset(log(0), 2).await;
             let after = shard.batches(log(0), 3).await.unwrap();
-            assert_eq!(shard.behind(log(0), 4).await, None);
+            assert_eq!(shard.next_intact_offset(log(0), 4).await, None);
             (before, error, behind, after)
         })
         .await;

@@ -12,7 +12,7 @@ use crate::process::read_line;
 use crate::raw::{RawClient, group, ops};
 
 /// How long the load generator may take to prepare a run.
-const PREPARATION: Duration = Duration::from_mins(2);
+const PREPARE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A blocking client.
 #[derive(Debug)]
@@ -80,8 +80,8 @@ impl Client {
             let mut sum = 0;
             for name in groups {
                 let offsets = group::committed(client, name, topic, partitions).await?;
-                let there = offsets.iter().filter(|offset| **offset >= 0);
-                sum += there.map(|offset| offset.unsigned_abs()).sum::<u64>();
+                let present = offsets.iter().filter(|offset| **offset >= 0);
+                sum += present.map(|offset| offset.unsigned_abs()).sum::<u64>();
             }
             Ok((sum, true))
         })
@@ -92,7 +92,7 @@ impl Client {
         &self,
         what: &str,
         count: u64,
-        mut ask: impl AsyncFnMut(&mut RawClient) -> Result<(u64, bool)>,
+        mut query: impl AsyncFnMut(&mut RawClient) -> Result<(u64, bool)>,
     ) -> Result<()> {
         self.runtime.block_on(async {
             let mut client = RawClient::connect(&self.address).await?;
@@ -100,7 +100,7 @@ impl Client {
             let mut found = (0, false);
             for _ in 0..200 {
                 pace.tick().await;
-                found = ask(&mut client).await?;
+                found = query(&mut client).await?;
                 if found == (count, true) {
                     return Ok(());
                 }
@@ -134,14 +134,14 @@ pub(super) fn loadgen_after<T>(
     let mut stdin = child.stdin.take().context("standard input")?;
     let stdout = child.stdout.as_mut().context("standard output")?;
     // No line means that the load generator failed; its output has the better error message.
-    let between = match read_line(stdout, PREPARATION) {
+    let between = match read_line(stdout, PREPARE_TIMEOUT) {
         Ok(_) => Some(ready()?),
         Err(_) => None,
     };
-    let told = writeln!(stdin);
+    let signalled = writeln!(stdin);
     drop(stdin);
     let report = read_report(command, &child.wait_with_output()?)?;
-    told?;
+    signalled?;
     Ok((between.context("the load generator was not ready")?, report))
 }
 

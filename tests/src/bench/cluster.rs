@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 
 use super::MIB_BYTES;
-use super::driver::{Driver, Outcome, Place, Shape};
+use super::driver::{Driver, Outcome, RunConfig, Workload};
 use super::table::Table;
 use super::warm_up::warm_up;
 use super::{Args, hint_filter, transactions};
@@ -84,12 +84,12 @@ impl Load {
     /// Runs a case for `seconds`. `outage` starts after two seconds.
     pub(super) fn run(
         &mut self,
-        shape: Shape,
+        shape: Workload,
         seconds: u64,
         outage: impl FnOnce() -> Result<()> + Send,
     ) -> Result<Outcome> {
         self.cases += 1;
-        let place = Place {
+        let place = RunConfig {
             topic: if shape.partitions == 16 {
                 "narrow"
             } else {
@@ -97,7 +97,7 @@ impl Load {
             }
             .to_owned(),
             time: Duration::from_secs(seconds),
-            ..transactions::place(&self.address, self.cases)
+            ..transactions::run_config(&self.address, self.cases)
         };
         self.java.prepare(&shape, &place)?;
         std::thread::scope(|scope| {
@@ -113,16 +113,16 @@ impl Load {
         })
     }
 
-    pub(super) fn rate(&mut self) -> Result<f64> {
-        Ok(self.run(Shape::new(16, 10), 3, || Ok(()))?.counted as f64 / 3.0)
+    pub(super) fn txn_rate(&mut self) -> Result<f64> {
+        Ok(self.run(Workload::new(16, 10), 3, || Ok(()))?.counted as f64 / 3.0)
     }
 
     fn visible_p99_ms(&mut self, rate: u32) -> Result<f64> {
-        let shape = Shape {
+        let shape = Workload {
             touched: 3,
             watch: true,
             rate,
-            ..Shape::new(16, 3)
+            ..Workload::new(16, 3)
         };
         Ok(self.run(shape, 10, || Ok(()))?.visible_p99_ms)
     }
@@ -142,11 +142,11 @@ pub(super) fn measure(args: &Args, sizes: &[u32]) -> Result<String> {
     idle(&mut cluster, &mut table)?;
     let mut three = Load::start(cluster.bootstrap(), dir)?;
     {
-        let lone = Gateway::start(&dir.join("one"), &options)?;
-        let mut one = Load::start(lone.address(), dir)?;
-        warm_up(!args.quick, |_| one.rate())?;
-        warm_up(!args.quick, |_| three.rate())?;
-        let rates = (0..runs).map(|_| Ok((one.rate()?, three.rate()?)));
+        let single = Gateway::start(&dir.join("one"), &options)?;
+        let mut one = Load::start(single.address(), dir)?;
+        warm_up(!args.quick, |_| one.txn_rate())?;
+        warm_up(!args.quick, |_| three.txn_rate())?;
+        let rates = (0..runs).map(|_| Ok((one.txn_rate()?, three.txn_rate()?)));
         let (ones, threes) = rates.collect::<Result<(Vec<_>, Vec<_>)>>()?;
         table.add("transactions per second, 16 x 10, one broker", ones)?;
         table.add("the same, three brokers", threes)?;
@@ -155,13 +155,13 @@ pub(super) fn measure(args: &Args, sizes: &[u32]) -> Result<String> {
         three.visible_p99_ms(100)
     })?;
     table.measure("rolling restart, longest transaction, ms", runs, || {
-        let outcome = three.run(Shape::new(16, 10), 8, || cluster.roll())?;
+        let outcome = three.run(Workload::new(16, 10), 8, || cluster.roll())?;
         cluster.await_balance().map(|()| outcome.max_ms)
     })?;
     three.create("wide", PARTITIONS)?;
-    let wide = Shape {
+    let wide = Workload {
         partitions: PARTITIONS.into(),
-        ..Shape::new(16, 10)
+        ..Workload::new(16, 10)
     };
     let mut filled = 0;
     for &gib in sizes {

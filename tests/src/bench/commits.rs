@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use kafka_protocol::messages::OffsetCommitRequest;
 use tokio::runtime::Builder;
 
-use super::loads::{Sample, Span};
+use super::loads::{RunTime, Sample};
 use super::subject::Running;
 use super::transactions::INPUT;
 use crate::raw::{RawClient, group, ops};
@@ -17,7 +17,7 @@ use crate::wallclock::now;
 const IN_FLIGHT: usize = 5;
 
 /// Commits as fast as the broker responds, with a connection for each group.
-pub(super) fn run(broker: &mut Running, groups: usize, span: Span) -> Result<Sample> {
+pub(super) fn run(broker: &mut Running, groups: usize, span: RunTime) -> Result<Sample> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let address = broker.address();
     let clients = runtime.block_on(try_join_all((0..groups).map(async |number| {
@@ -28,7 +28,7 @@ pub(super) fn run(broker: &mut Running, groups: usize, span: Span) -> Result<Sam
         group::await_coordinator(&mut client, &name).await?;
         anyhow::Ok((client, name))
     })))?;
-    let before = broker.spent()?;
+    let before = broker.usage()?;
     let from = now() + span.warm_up;
     let end = from + span.time;
     let loads = clients.into_iter().map(async |(mut client, name)| {
@@ -53,7 +53,7 @@ pub(super) fn run(broker: &mut Running, groups: usize, span: Span) -> Result<Sam
     });
     let done = runtime.block_on(try_join_all(loads))?;
     let all: i64 = done.iter().map(|(sent, _)| sent).sum();
-    let cost = broker.spent()?.per(&before, all as f64);
+    let cost = broker.usage()?.per(&before, all as f64);
     let mut latencies: Vec<_> = done.into_iter().flat_map(|(_, times)| times).collect();
     latencies.sort();
     let p99 = latencies.get(latencies.len() * 99 / 100);

@@ -16,8 +16,8 @@ use crate::wallclock::now;
 
 const VALUE: [u8; 240] = [7; 240];
 /// How often each key is written.
-const TIMES: i64 = 10;
-const PATIENCE: Duration = Duration::from_mins(20);
+const WRITES_PER_KEY: i64 = 10;
+const TIMEOUT: Duration = Duration::from_mins(20);
 
 /// Fills a topic, waits for its compaction, and deletes it.
 pub(super) fn run(
@@ -39,16 +39,16 @@ async fn compact(
     let client = &mut RawClient::connect(broker.address()).await?;
     ops::create_topic(client, topic, partitions, &[("segment.ms", "60000")]).await?;
     let end = records / i64::from(partitions);
-    let (keys, now_ms) = (end / TIMES, Env::real().clock.wall_ms());
+    let (keys, now_ms) = (end / WRITES_PER_KEY, Env::real().clock.wall_ms());
     let mut bytes = 0;
     for number in 0..end / per_batch {
         let offsets = number * per_batch..(number + 1) * per_batch;
         let batch = batch(offsets.map(|offset| offset % keys), now_ms - 600_000);
-        bytes += to_all(client, topic, partitions, &batch).await?;
+        bytes += produce_to_all(client, topic, partitions, &batch).await?;
     }
     // A much later timestamp rolls the segments.
-    to_all(client, topic, partitions, &batch(keys..=keys, now_ms)).await?;
-    let (before, begin) = (broker.spent()?, now());
+    produce_to_all(client, topic, partitions, &batch(keys..=keys, now_ms)).await?;
+    let (before, begin) = (broker.usage()?, now());
     ops::set_config(client, topic, "cleanup.policy", "compact").await?;
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     loop {
@@ -57,12 +57,12 @@ async fn compact(
         if firsts.iter().all(|first| *first == end - keys) {
             break;
         }
-        let whole = firsts.iter().all(|first| *first <= end - keys);
-        ensure!(whole, "{topic}: newest records are gone: {firsts:?}");
-        ensure!(now() - begin < PATIENCE, "{topic} is not compacted");
+        let is_intact = firsts.iter().all(|first| *first <= end - keys);
+        ensure!(is_intact, "{topic}: newest records are gone: {firsts:?}");
+        ensure!(now() - begin < TIMEOUT, "{topic} is not compacted");
     }
     let rate = bytes as f64 / 1e6 / (now() - begin).as_secs_f64();
-    let cost = broker.spent()?.per(&before, bytes as f64 / 1e6);
+    let cost = broker.usage()?.per(&before, bytes as f64 / 1e6);
     ops::delete_topic(client, topic).await?;
     Ok(Sample {
         rate,
@@ -86,7 +86,7 @@ fn batch(keys: impl Iterator<Item = i64>, timestamp_ms: i64) -> Bytes {
 }
 
 /// Sends a batch to every partition in one request. Returns the bytes sent.
-async fn to_all(
+async fn produce_to_all(
     client: &mut RawClient,
     topic: &str,
     partitions: i32,
@@ -97,9 +97,9 @@ async fn to_all(
     let others = (1..partitions).map(|index| one.clone().with_index(index));
     request.topic_data[0].partition_data.extend(others);
     let response = client.call(&request, 9).await?;
-    let answers = &response.responses[0].partition_responses;
-    for answer in answers {
-        ops::check(answer.error_code, "Produce")?;
+    let results = &response.responses[0].partition_responses;
+    for result in results {
+        ops::check(result.error_code, "Produce")?;
     }
-    Ok(answers.len() * batch.len())
+    Ok(results.len() * batch.len())
 }

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 
 use super::Args;
 use super::cluster::Load;
-use super::driver::Shape;
+use super::driver::Workload;
 use super::table::Table;
 use super::warm_up::warm_up;
 use crate::flights::wall::{Deadline, pause};
@@ -91,10 +91,10 @@ pub(super) fn measure(args: &Args) -> Result<String> {
     let broker = Gateway::start(&dir.join("data"), &options)?;
     let (admin, mut load) = (broker.admin_address(), Load::start(broker.address(), dir)?);
     if !args.quick {
-        warm_up(true, |_| load.rate())?;
+        warm_up(true, |_| load.txn_rate())?;
         let mut rate = |refreshes| {
             // Refreshes begin after two seconds, and end with the run.
-            let outcome = load.run(Shape::new(16, 10), 10, || watch(&admin, refreshes))?;
+            let outcome = load.run(Workload::new(16, 10), 10, || watch(&admin, refreshes))?;
             anyhow::Ok(outcome.counted as f64 / 10.0)
         };
         let pairs = (0..args.runs.max(1)).map(|_| Ok([rate(0)?, rate(4)?]));

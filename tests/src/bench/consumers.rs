@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use coordinator::machine::group::Now;
 use coordinator::machine::group::consumer::{
-    Assignor, ConsumerConfig, ConsumerGroup, Heartbeat, Revision, Topics, Turn,
+    Assignor, CallContext, ConsumerConfig, ConsumerGroup, Heartbeat, Revision, Topics,
 };
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -47,18 +47,18 @@ pub(super) fn measure(args: &Args) -> Result<String> {
         let broker = Running::with(subject, dir.path(), &keys)?;
         let (address, name) = (broker.address(), subject.label());
         Client::new(address.clone())?.create_topic("t", 12)?;
-        runtime.block_on(hurry(&address, "warm-up"))?;
+        runtime.block_on(shorten_intervals(&address, "warm-up"))?;
         let (warm_up, rounds) = if args.quick { (2, 1) } else { (300, 11) };
         rebalances(&address, "warm-up", warm_up, 20)?;
         for line in rebalances(&address, "measured", rounds, 5000)?.lines() {
             let [change, settled, gap] = *line.split(' ').collect::<Vec<_>>() else {
                 continue;
             };
-            for (what, ms) in [
+            for (label, ms) in [
                 ("until settled", settled),
                 ("longest gap where nothing moved", gap),
             ] {
-                let key = format!("{change}: {what}, {name}, ms");
+                let key = format!("{change}: {label}, {name}, ms");
                 figures.entry(key).or_default().push(ms.parse()?);
             }
         }
@@ -69,16 +69,16 @@ pub(super) fn measure(args: &Args) -> Result<String> {
     }
     figures.retain(|key, _| !key.starts_with("quiet: until"));
     let mut table = Table::default();
-    for (what, values) in figures {
-        table.add(&what, values)?;
+    for (label, values) in figures {
+        table.add(&label, values)?;
     }
     table.finish(dir.path())
 }
 
 /// Topics named by number, with 100 partitions each.
-struct Numbered;
+struct NumberedTopics;
 
-impl Topics for Numbered {
+impl Topics for NumberedTopics {
     fn revision(&self) -> Revision {
         (0, 0)
     }
@@ -108,9 +108,9 @@ fn assignment(
         request.names = Some(topics.map(|it| it.to_string().into()).collect());
         request.assignor = Some(assignor);
         let (mut turn, began) = (
-            Turn::new(
+            CallContext::new(
                 &config,
-                &Numbered,
+                &NumberedTopics,
                 Now {
                     mono_ms,
                     wall_ms: 0,
@@ -130,10 +130,10 @@ fn assignment(
     }
     for _ in 0..RUNS {
         let mut group = waiting.clone();
-        for (step, what) in [(1, "all joined"), (2, "one more joins")] {
+        for (step, label) in [(1, "all joined"), (2, "one more joins")] {
             let ms = join(&mut group, members - 2 + step, 1000 * step as u64)?;
             let (kind, name) = (if is_mixed { "mixed" } else { "equal" }, assignor.name());
-            let key = format!("assignment: {members} members, {name}, {kind}, {what}, ms");
+            let key = format!("assignment: {members} members, {name}, {kind}, {label}, ms");
             figures.entry(key).or_default().push(ms);
         }
         let targets = group.roster().members.values().map(|it| it.target.len());
@@ -146,7 +146,7 @@ fn assignment(
 }
 
 /// Lets a group rebalance many times a second.
-async fn hurry(address: &str, group: &'static str) -> Result<()> {
+async fn shorten_intervals(address: &str, group: &'static str) -> Result<()> {
     let configs = [
         ("consumer.heartbeat.interval.ms", "20"),
         ("consumer.assignment.interval.ms", "0"),

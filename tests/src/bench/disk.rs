@@ -10,7 +10,7 @@ use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use store_adapter::ids::{BrokerId, OwnerEpoch};
 use store_adapter::runtime::Env;
-use store_adapter::volume::owned::{Area, OwnedFiles, PresentOwner};
+use store_adapter::volume::owned::{Area, CurrentOwner, OwnedFiles};
 use store_adapter::volume::{PosixVolume, Volume, VolumePath, block_on};
 
 use crate::wallclock::now;
@@ -66,7 +66,7 @@ fn replace(dir: &Path, reuses: bool, span: Duration) -> Result<f64> {
     block_on(volume.create_dir_all(&state))?;
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let files = OwnedFiles::new(volume, runtime.block_on(async { Env::real().random }));
-    let owner = PresentOwner {
+    let owner = CurrentOwner {
         epoch: OwnerEpoch::single(1),
         broker: BrokerId(0),
         instance: 1,

@@ -19,11 +19,11 @@ use crate::oracle::{KAFKA_VERSION, class_path};
 use crate::process::{Process, cache_dir, read_line, repository};
 
 /// Timeout for the producers to become ready, and the grace period after a case's duration.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// What the producers of a case do.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Shape {
+pub(super) struct Workload {
     pub(super) producers: u32,
     /// Records per transaction.
     pub(super) records: u32,
@@ -39,7 +39,7 @@ pub(super) struct Shape {
     pub(super) rate: u32,
 }
 
-impl Shape {
+impl Workload {
     /// A workload whose transactions each write to one of 16 partitions.
     pub(super) fn new(producers: u32, records: u32) -> Self {
         Self {
@@ -56,7 +56,7 @@ impl Shape {
 
 /// The broker, topics and duration of a case.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct RunConfig {
     pub(super) bootstrap: String,
     /// Prefix of transactional ids and groups.
     pub(super) name: String,
@@ -113,52 +113,52 @@ impl Driver {
     }
 
     /// Prepares a case: each producer has had one transaction when this returns.
-    pub(super) fn prepare(&mut self, shape: &Shape, place: &Place) -> Result<()> {
-        let line = case_line(shape, place);
-        let answer = self.ask(&line, PATIENCE)?;
-        ensure!(answer == "ready", "instead of being ready: {answer}");
+    pub(super) fn prepare(&mut self, workload: &Workload, config: &RunConfig) -> Result<()> {
+        let line = case_line(workload, config);
+        let response = self.exchange(&line, TIMEOUT)?;
+        ensure!(response == "ready", "instead of being ready: {response}");
         Ok(())
     }
 
     /// Runs the case that was prepared.
-    pub(super) fn run(&mut self, place: &Place) -> Result<Outcome> {
-        let answer = self.ask("go", PATIENCE + place.warmup + place.time)?;
-        parse(&answer).with_context(|| format!("unexpected line: {answer}"))
+    pub(super) fn run(&mut self, config: &RunConfig) -> Result<Outcome> {
+        let response = self.exchange("go", TIMEOUT + config.warmup + config.time)?;
+        parse(&response).with_context(|| format!("unexpected line: {response}"))
     }
 
-    fn ask(&mut self, line: &str, patience: Duration) -> Result<String> {
-        let asked = writeln!(self.stdin, "{line}").map_err(anyhow::Error::from);
-        let answered = asked.and_then(|()| read_line(&mut self.stdout, patience));
-        answered.with_context(|| {
-            let said = std::fs::read_to_string(&self.log).unwrap_or_default();
-            format!("client {}: {line}\n{}", self.process.pid(), tail(&said))
+    fn exchange(&mut self, line: &str, timeout: Duration) -> Result<String> {
+        let sent = writeln!(self.stdin, "{line}").map_err(anyhow::Error::from);
+        let response = sent.and_then(|()| read_line(&mut self.stdout, timeout));
+        response.with_context(|| {
+            let log_text = std::fs::read_to_string(&self.log).unwrap_or_default();
+            format!("client {}: {line}\n{}", self.process.pid(), tail(&log_text))
         })
     }
 }
 
 /// The input line that describes a case to the client.
-fn case_line(shape: &Shape, place: &Place) -> String {
-    let Shape {
+fn case_line(workload: &Workload, config: &RunConfig) -> String {
+    let Workload {
         producers,
         records,
         touched,
         partitions,
         rate,
         ..
-    } = shape;
+    } = workload;
     let flag = u8::from;
     format!(
         "bootstrap={} name={} topic={} input={} partitions={partitions} producers={producers} \
          records={records} touched={touched} bytes=100 offsets={} watch={} rate={rate} \
          warmup_ms={} ms={}",
-        place.bootstrap,
-        place.name,
-        place.topic,
-        place.input,
-        flag(shape.offsets),
-        flag(shape.watch),
-        place.warmup.as_millis(),
-        place.time.as_millis(),
+        config.bootstrap,
+        config.name,
+        config.topic,
+        config.input,
+        flag(workload.offsets),
+        flag(workload.watch),
+        config.warmup.as_millis(),
+        config.time.as_millis(),
     )
 }
 
@@ -192,7 +192,7 @@ fn parse(line: &str) -> Option<Outcome> {
 pub(super) fn java(class: &str) -> Result<Command> {
     let jars = class_path()?;
     let source = repository().join(format!("tests/clients/java/{class}.java"));
-    let classes = built(&format!("bench-{class}-{KAFKA_VERSION}"), &source, |dir| {
+    let classes = compile_cached(&format!("bench-{class}-{KAFKA_VERSION}"), &source, |dir| {
         let mut command = Command::new("javac");
         command.args(["-cp", &jars, "-d"]).arg(dir).arg(&source);
         Ok(command)
@@ -208,7 +208,7 @@ pub(super) fn java(class: &str) -> Result<Command> {
 }
 
 /// Returns a cache directory with the output of `compile`, recompiling if `source` has changed.
-fn built(
+fn compile_cached(
     name: &str,
     source: &Path,
     compile: impl FnOnce(&Path) -> Result<Command>,
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_client_says_is_understood() {
+    fn result_line_is_parsed() {
         let line = "done all=812 counted=640 p50_us=1900 p99_us=5210 visible_p50_us=0 \
                     visible_p99_us=31000";
         let expected = Outcome {

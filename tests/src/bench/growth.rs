@@ -16,7 +16,7 @@ use crate::raw::{RawClient, group, txn};
 use crate::wallclock::{now, pause, poll_until};
 
 #[derive(Debug, Clone, Copy)]
-enum Grown {
+enum Dimension {
     Partitions,
     Ids,
     Groups,
@@ -26,13 +26,13 @@ enum Grown {
 }
 
 /// What grows, its name, and its usual number.
-const CASES: [(Grown, &str, usize); 6] = [
-    (Grown::Partitions, "partitions", 1_000),
-    (Grown::Ids, "transactional IDs", 10_000),
-    (Grown::Groups, "groups", 1_000),
-    (Grown::Connections, "connections", 500),
-    (Grown::Stored(16), "MB in 16 partitions", 1_000),
-    (Grown::Stored(10_000), "MB in 10000 partitions", 1_000),
+const CASES: [(Dimension, &str, usize); 6] = [
+    (Dimension::Partitions, "partitions", 1_000),
+    (Dimension::Ids, "transactional IDs", 10_000),
+    (Dimension::Groups, "groups", 1_000),
+    (Dimension::Connections, "connections", 500),
+    (Dimension::Stored(16), "MB in 16 partitions", 1_000),
+    (Dimension::Stored(10_000), "MB in 10000 partitions", 1_000),
 ];
 /// Connections that create IDs and groups.
 const CREATORS: usize = 16;
@@ -42,10 +42,14 @@ pub(super) fn measure(args: &Args) -> Result<String> {
     args.check_only(&CASES.map(|case| case.1.to_owned()))?;
     let dir = args.data_dir()?;
     let mut rows = vec![row(&dir, "empty".to_owned(), None)?];
-    for (grown, name, usual) in CASES.into_iter().filter(|case| args.wants(case.1)) {
+    for (dimension, name, usual) in CASES.into_iter().filter(|case| args.wants(case.1)) {
         let usual = if args.quick { usual / 10 } else { usual };
         for count in [usual, 10 * usual] {
-            rows.push(row(&dir, format!("{count} {name}"), Some((grown, count)))?);
+            rows.push(row(
+                &dir,
+                format!("{count} {name}"),
+                Some((dimension, count)),
+            )?);
         }
     }
     let head = [
@@ -61,23 +65,23 @@ pub(super) fn measure(args: &Args) -> Result<String> {
     Ok(format!("{}\n{table}", machine::describe(&dir)?))
 }
 
-fn row(dir: &Path, name: String, size: Option<(Grown, usize)>) -> Result<Vec<String>> {
+fn row(dir: &Path, name: String, size: Option<(Dimension, usize)>) -> Result<Vec<String>> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let mut broker = Running::start(Subject::Fencepost, dir)?;
     let address = broker.address();
     Client::new(address.clone())?.create_topic(INPUT.0, INPUT.1)?;
     runtime.block_on(probe(&address))?;
     let begin = now();
-    let grown = size.map(|(grown, count)| grow(&runtime, &address, grown, count));
-    let _connections = grown.transpose()?;
+    let dimension = size.map(|(dimension, count)| grow(&runtime, &address, dimension, count));
+    let _connections = dimension.transpose()?;
     let creation = (now() - begin).as_secs_f64();
     let memory =
         |broker: &mut Running| anyhow::Ok(broker.process().rss_bytes()? as f64 / MIB_BYTES);
     // Background work after the creation, such as snapshots, must not count as idle CPU.
     pause(IDLE);
-    let before = broker.spent()?;
+    let before = broker.usage()?;
     pause(IDLE);
-    let idle = broker.spent()?.per(&before, IDLE.as_secs_f64()).cpu_us / 1e4;
+    let idle = broker.usage()?.per(&before, IDLE.as_secs_f64()).cpu_us / 1e4;
     let full = memory(&mut broker)?;
     let load = "transact --topic load --partitions 16 --ids 16 --connections 16 --record-bytes 100 \
                 --warmup-seconds 0.5 --seconds 3";
@@ -101,31 +105,36 @@ async fn probe(address: &str) -> Result<()> {
     let mut client = RawClient::connect(address).await?;
     txn::await_coordinator(&mut client, "probe").await?;
     group::await_coordinator(&mut client, "probe").await?;
-    create(&mut client, Grown::Ids, &["probe".to_owned()]).await?;
-    create(&mut client, Grown::Groups, &["probe".to_owned()]).await
+    create(&mut client, Dimension::Ids, &["probe".to_owned()]).await?;
+    create(&mut client, Dimension::Groups, &["probe".to_owned()]).await
 }
 
 /// Returns the connections that must stay open.
-fn grow(runtime: &Runtime, address: &str, grown: Grown, count: usize) -> Result<Vec<RawClient>> {
-    match grown {
-        Grown::Partitions => {
+fn grow(
+    runtime: &Runtime,
+    address: &str,
+    dimension: Dimension,
+    count: usize,
+) -> Result<Vec<RawClient>> {
+    match dimension {
+        Dimension::Partitions => {
             Client::new(address.to_owned())?.create_topic("many", count.try_into()?)?;
         }
-        Grown::Stored(partitions) => {
+        Dimension::Stored(partitions) => {
             let fill = format!(
                 "produce --topic many --partitions {partitions} --connections 4 --batch-bytes \
                  12288 --batches-per-request 16 --bytes {count}000000"
             );
             loadgen(address, &fill)?;
         }
-        Grown::Ids | Grown::Groups => {
+        Dimension::Ids | Dimension::Groups => {
             let names: Vec<String> = (0..count).map(|number| format!("idle-{number}")).collect();
             let parts = names.chunks(count.div_ceil(CREATORS)).map(async |names| {
-                create(&mut RawClient::connect(address).await?, grown, names).await
+                create(&mut RawClient::connect(address).await?, dimension, names).await
             });
             runtime.block_on(try_join_all(parts))?;
         }
-        Grown::Connections => {
+        Dimension::Connections => {
             let connect = async || {
                 let mut client = RawClient::connect(address).await?;
                 let found = group::await_coordinator(&mut client, "probe").await;
@@ -138,8 +147,8 @@ fn grow(runtime: &Runtime, address: &str, grown: Grown, count: usize) -> Result<
 }
 
 /// Creates transactional IDs or groups.
-async fn create(client: &mut RawClient, grown: Grown, names: &[String]) -> Result<()> {
-    if let Grown::Ids = grown {
+async fn create(client: &mut RawClient, dimension: Dimension, names: &[String]) -> Result<()> {
+    if let Dimension::Ids = dimension {
         return txn::begin_all(client, names, 60_000).await.map(drop);
     }
     for name in names {

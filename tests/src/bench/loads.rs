@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::client::{Client, loadgen};
-use super::driver::{Driver, Shape};
+use super::driver::{Driver, Workload};
 use super::subject::{Cost, Running, Subject};
 use super::transactions::{self, INPUT};
 use super::{commits, compaction};
@@ -69,13 +69,13 @@ impl Load {
 
 /// How long a run takes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Span {
+pub(super) struct RunTime {
     pub(super) warm_up: Duration,
     pub(super) time: Duration,
 }
 
-impl Span {
-    pub(super) const fn of_ms(warm_up: u64, time: u64) -> Self {
+impl RunTime {
+    pub(super) const fn from_ms(warm_up: u64, time: u64) -> Self {
         Self {
             warm_up: Duration::from_millis(warm_up),
             time: Duration::from_millis(time),
@@ -84,7 +84,7 @@ impl Span {
 }
 
 /// As options of the load generator.
-impl fmt::Display for Span {
+impl fmt::Display for RunTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (warm_up, time) = (self.warm_up.as_secs_f64(), self.time.as_secs_f64());
         write!(f, "--warmup-seconds {warm_up} --seconds {time}")
@@ -100,7 +100,7 @@ pub(super) struct Sample {
 }
 
 /// A running broker.
-pub(super) struct Contestant {
+pub(super) struct BenchBroker {
     pub(super) client: Client,
     pub(super) broker: Running,
     /// How many times smaller than usual the data sets are.
@@ -111,7 +111,7 @@ pub(super) struct Contestant {
     filled: Vec<&'static str>,
 }
 
-impl Contestant {
+impl BenchBroker {
     pub(super) fn start(subject: Subject, dir: &Path, quick: bool) -> Result<Self> {
         let broker = Running::with(subject, dir, &[("log.cleaner.backoff.ms", "50")])?;
         let client = Client::new(broker.address())?;
@@ -135,13 +135,13 @@ impl Contestant {
     }
 
     /// Runs a load once, and leaves no work for the disk that would slow the next broker down.
-    pub(super) fn run(&mut self, load: Load, java: &mut Driver, span: Span) -> Result<Sample> {
+    pub(super) fn run(&mut self, load: Load, java: &mut Driver, span: RunTime) -> Result<Sample> {
         self.runs += 1;
         let sample = match load {
             Load::Transact(producers, records, offsets) => self.on_topic(|one, topic| {
-                let mut shape = Shape::new(producers, records);
-                shape.offsets = offsets;
-                transactions::java(one, java, topic, &shape, span)
+                let mut workload = Workload::new(producers, records);
+                workload.offsets = offsets;
+                transactions::java(one, java, topic, &workload, span)
             }),
             Load::Generate(ids) => {
                 self.on_topic(|one, topic| transactions::generated(one, topic, ids, span))
@@ -193,10 +193,10 @@ impl Contestant {
     /// Counts uncompressed values of 1 KiB.
     fn produce(&mut self, topic: &str, options: &str) -> Result<Sample> {
         let command = format!("produce --topic {topic} --partitions {PARTITIONS} {options}");
-        let before = self.broker.spent()?;
+        let before = self.broker.usage()?;
         let report = loadgen(&self.broker.address(), &command)?;
         let megabytes = report.all_records as f64 * 1024.0 / 1e6;
-        let cost = self.broker.spent()?.per(&before, megabytes);
+        let cost = self.broker.usage()?.per(&before, megabytes);
         (self.client).expect_records(topic, PARTITIONS, report.all_records)?;
         Ok(Sample {
             rate: report.records_per_second * 1024.0 / 1e6,
@@ -217,7 +217,7 @@ impl Contestant {
     }
 
     fn fetch(&mut self, topic: &str, options: &str) -> Result<Sample> {
-        let before = self.broker.spent()?;
+        let before = self.broker.usage()?;
         let command = format!("fetch --topic {topic} {options}");
         let report = loadgen(&self.broker.address(), &command)?;
         ensure!(report.records > 0, "{topic}: no records were fetched");
@@ -225,7 +225,7 @@ impl Contestant {
         Ok(Sample {
             rate: report.mb_per_second,
             p99_ms: Some(report.latency_ms.p99),
-            cost: self.broker.spent()?.per(&before, megabytes),
+            cost: self.broker.usage()?.per(&before, megabytes),
         })
     }
 }

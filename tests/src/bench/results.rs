@@ -10,17 +10,19 @@ pub(super) struct Results(Vec<(Load, Subject, Sample)>);
 
 impl Results {
     pub(super) fn add(&mut self, load: Load, subject: Subject, sample: Sample) {
-        let (who, rate) = (subject.label(), digits(sample.rate));
-        progress(&format!("{who}: {}: {rate}", load.name()));
+        let (label, rate) = (subject.label(), digits(sample.rate));
+        progress(&format!("{label}: {}: {rate}", load.name()));
         self.0.push((load, subject, sample));
     }
 
-    fn values(&self, load: Load, subject: Subject, of: fn(&Sample) -> Option<f64>) -> Vec<f64> {
+    fn values(&self, load: Load, subject: Subject, metric: fn(&Sample) -> Option<f64>) -> Vec<f64> {
         let samples = self
             .0
             .iter()
             .filter(|one| (one.0, one.1) == (load, subject));
-        samples.filter_map(|(_, _, sample)| of(sample)).collect()
+        samples
+            .filter_map(|(_, _, sample)| metric(sample))
+            .collect()
     }
 
     /// A table of rates and ratios, and one of latency and cost. The first subject is compared with
@@ -47,9 +49,9 @@ impl Results {
         });
         let both = &subjects[..subjects.len().min(2)];
         let costs = loads.iter().map(|&load| {
-            let medians = |subjects: &[Subject], of| {
-                let all = subjects.iter().map(|&one| self.values(load, one, of));
-                let all = all.filter_map(|values| Some(digits(spread(&values)?.1)));
+            let medians = |subjects: &[Subject], metric| {
+                let all = subjects.iter().map(|&one| self.values(load, one, metric));
+                let all = all.filter_map(|values| Some(digits(min_median_max(&values)?.1)));
                 all.collect::<Vec<_>>().join(" / ")
             };
             vec![
@@ -86,7 +88,7 @@ pub(super) fn table(head: &[String], rows: impl Iterator<Item = Vec<String>>) ->
 
 /// The median, with the range in brackets.
 pub(super) fn cell(values: &[f64]) -> String {
-    match spread(values) {
+    match min_median_max(values) {
         None => String::new(),
         Some((_, median, _)) if values.len() == 1 => digits(median),
         Some((least, median, most)) => {
@@ -95,7 +97,7 @@ pub(super) fn cell(values: &[f64]) -> String {
     }
 }
 
-fn spread(values: &[f64]) -> Option<(f64, f64, f64)> {
+fn min_median_max(values: &[f64]) -> Option<(f64, f64, f64)> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     let (least, most) = (*sorted.first()?, *sorted.last()?);
@@ -134,8 +136,8 @@ mod tests {
     }
 
     #[test]
-    fn the_median_of_an_even_number_lies_between() {
-        assert_eq!(spread(&[4.0, 1.0, 2.0, 3.0]), Some((1.0, 2.5, 4.0)));
-        assert_eq!(spread(&[]), None);
+    fn median_of_even_count_is_the_midpoint() {
+        assert_eq!(min_median_max(&[4.0, 1.0, 2.0, 3.0]), Some((1.0, 2.5, 4.0)));
+        assert_eq!(min_median_max(&[]), None);
     }
 }

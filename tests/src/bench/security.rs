@@ -240,7 +240,7 @@ impl Broker {
     }
 
     /// The 99th percentile of a small Produce in ms, and failed sign-ins per second meanwhile.
-    fn latency(&self, topic: &str, strangers: usize) -> Result<[f64; 2]> {
+    fn latency(&self, topic: &str, bad_clients: usize) -> Result<[f64; 2]> {
         let batch = BatchSpec {
             records: vec![Record::value("v")],
             ..BatchSpec::default()
@@ -249,7 +249,8 @@ impl Broker {
         let (mut connection, end) = (Connection::open(&self.address, PASSWORD)?, now() + RUN);
         let fail = || (now() < end).then(|| Connection::open(&self.address, "wrong").unwrap());
         scope(|scope| {
-            let threads = (0..strangers).map(|_| scope.spawn(|| std::iter::from_fn(fail).count()));
+            let threads =
+                (0..bad_clients).map(|_| scope.spawn(|| std::iter::from_fn(fail).count()));
             let (threads, mut times): (Vec<_>, Vec<_>) = (threads.collect(), Vec::new());
             while now() < end {
                 let began = now();
@@ -287,7 +288,7 @@ pub(super) fn measure(args: &Args) -> Result<String> {
         let (one, all) = (small(&mut own)?, small(&mut many)?);
         let [calm, burst] =
             own.on_topic(|it, topic| Ok([it.latency(topic, 0)?, it.latency(topic, 16)?]))?;
-        for (what, value) in [
+        for (label, value) in [
             ("produce: Fencepost, MB/s", ours[0]),
             ("produce: Kafka, MB/s", theirs[0]),
             ("produce: ratio", ours[0] / theirs[0]),
@@ -300,12 +301,12 @@ pub(super) fn measure(args: &Args) -> Result<String> {
             ("sign-ins: p99 of Produce during the burst, ms", burst[0]),
             ("sign-ins: failures per second", burst[1]),
         ] {
-            figures.entry(what.to_owned()).or_default().push(value);
+            figures.entry(label.to_owned()).or_default().push(value);
         }
     }
     let mut table = Table::default();
-    for (what, values) in figures {
-        table.add(&what, values)?;
+    for (label, values) in figures {
+        table.add(&label, values)?;
     }
     table.finish(dir.path())
 }

@@ -152,7 +152,7 @@ impl Running {
     }
 
     /// The resources that the broker has used since startup.
-    pub(super) fn spent(&mut self) -> Result<Cost> {
+    pub(super) fn usage(&mut self) -> Result<Cost> {
         let syncs = match &self.broker {
             Broker::Kafka(_) => 0,
             Broker::Gateway(gateway) => gateway.counter("fencepost_volume_syncs_total")?,

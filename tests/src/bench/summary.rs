@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result, ensure};
 
 use super::driver::Driver;
-use super::loads::{Contestant, Load, Span};
+use super::loads::{BenchBroker, Load, RunTime};
 use super::results::{Results, cell, digits, table};
 use super::subject::Subject;
 use super::warm_up::warm_up;
@@ -15,15 +15,15 @@ const BEGIN: &str = "<!-- bench:begin -->";
 const END: &str = "<!-- bench:end -->";
 
 /// Loads that are warmed up together.
-struct Kind {
+struct LoadGroup {
     loads: &'static [Load],
     /// A warm-up run. `None`: a run has a fixed amount of work, and one warms the broker up.
-    warm_up: Option<Span>,
-    run: Span,
+    warm_up: Option<RunTime>,
+    run: RunTime,
 }
 
-const KINDS: [Kind; 3] = [
-    Kind {
+const LOAD_GROUPS: [LoadGroup; 3] = [
+    LoadGroup {
         loads: &[
             Load::Transact(1, 1, false),
             Load::Transact(16, 10, false),
@@ -32,10 +32,10 @@ const KINDS: [Kind; 3] = [
             Load::Generate(64),
             Load::Commit(64),
         ],
-        warm_up: Some(Span::of_ms(0, 2_000)),
-        run: Span::of_ms(300, 1_700),
+        warm_up: Some(RunTime::from_ms(0, 2_000)),
+        run: RunTime::from_ms(300, 1_700),
     },
-    Kind {
+    LoadGroup {
         loads: &[
             Load::Produce("none", 64, 16),
             Load::Produce("none", 1024, 16),
@@ -43,43 +43,43 @@ const KINDS: [Kind; 3] = [
             Load::Produce("none", 64, 1),
             Load::Fetch,
         ],
-        warm_up: Some(Span::of_ms(0, 500)),
-        run: Span::of_ms(300, 1_200),
+        warm_up: Some(RunTime::from_ms(0, 500)),
+        run: RunTime::from_ms(300, 1_200),
     },
-    Kind {
+    LoadGroup {
         loads: &[Load::CatchUp, Load::Compact(1, 256), Load::Compact(50, 2)],
         warm_up: None,
         run: QUICK,
     },
 ];
-const QUICK: Span = Span::of_ms(200, 1_000);
+const QUICK: RunTime = RunTime::from_ms(200, 1_000);
 
 /// Measures the summary and returns it as Markdown.
 pub(super) fn measure(args: &Args) -> Result<String> {
-    let wanted = |kind: &Kind| -> Vec<Load> {
-        let loads = kind.loads.iter().copied();
+    let wanted = |group: &LoadGroup| -> Vec<Load> {
+        let loads = group.loads.iter().copied();
         loads.filter(|load| args.wants(&load.name())).collect()
     };
-    let loads: Vec<Load> = KINDS.iter().flat_map(wanted).collect();
-    let all = KINDS.iter().flat_map(|kind| kind.loads);
+    let loads: Vec<Load> = LOAD_GROUPS.iter().flat_map(wanted).collect();
+    let all = LOAD_GROUPS.iter().flat_map(|group| group.loads);
     args.check_only(&all.map(|load| load.name()).collect::<Vec<_>>())?;
     let dir = tempfile::tempdir_in(args.data_dir()?)?;
     let dir = dir.path();
     let mut java = Driver::start(dir)?;
-    let start = |subject: &Subject| Contestant::start(*subject, dir, args.quick);
+    let start = |subject: &Subject| BenchBroker::start(*subject, dir, args.quick);
     let mut all = (args.subjects.iter().map(start)).collect::<Result<Vec<_>>>()?;
     for &load in &loads {
         let mut taking_part = all.iter_mut().filter(|one| takes_part(one, load));
         taking_part.try_for_each(|one| one.prepare(load))?;
     }
     let (mut results, mut limits) = (Results::default(), Vec::new());
-    for (number, kind) in KINDS.iter().enumerate() {
-        let loads = wanted(kind);
+    for (number, group) in LOAD_GROUPS.iter().enumerate() {
+        let loads = wanted(group);
         // Kafka goes first: its warm-up also warms the Java client, which all brokers share.
         for one in all.iter_mut().rev().filter(|_| !args.quick) {
-            warm(one, &mut java, kind, &loads)?;
+            warm(one, &mut java, group, &loads)?;
         }
-        let span = if args.quick { QUICK } else { kind.run };
+        let span = if args.quick { QUICK } else { group.run };
         for _ in 0..args.runs {
             if number == 1 {
                 limits.push(disk::limits(dir, span.time / 2)?);
@@ -116,29 +116,29 @@ pub(super) fn measure(args: &Args) -> Result<String> {
     Ok(report)
 }
 
-fn takes_part(one: &Contestant, load: Load) -> bool {
+fn takes_part(one: &BenchBroker, load: Load) -> bool {
     load.writes() || matches!(one.broker.subject, Subject::Fencepost | Subject::Kafka)
 }
 
 /// Repeats the loads until the geometric mean of their rates stops rising.
-fn warm(one: &mut Contestant, java: &mut Driver, kind: &Kind, loads: &[Load]) -> Result<()> {
+fn warm(one: &mut BenchBroker, java: &mut Driver, group: &LoadGroup, loads: &[Load]) -> Result<()> {
     let mut loads = loads.to_vec();
     loads.retain(|load| takes_part(one, *load));
     if loads.is_empty() {
         return Ok(());
     }
-    let is_cold = kind.warm_up.is_some() && one.broker.subject.is_kafka();
+    let is_cold = group.warm_up.is_some() && one.broker.subject.is_kafka();
     warm_up(is_cold, |_| {
         let mut sum = 0.0;
         for &load in &loads {
-            let span = kind.warm_up.unwrap_or(kind.run);
+            let span = group.warm_up.unwrap_or(group.run);
             sum += one.run(load, java, span)?.rate.ln();
         }
         Ok(f64::exp(sum / loads.len() as f64))
     })
 }
 
-fn peak_memory(all: &mut [Contestant]) -> Result<String> {
+fn peak_memory(all: &mut [BenchBroker]) -> Result<String> {
     let peaks = all.iter_mut().map(|one| {
         let peak = digits(one.broker.process().rss_peak_bytes()? as f64 / MIB_BYTES);
         Ok(format!("{} {peak} MiB", one.broker.subject.label()))

@@ -12,23 +12,23 @@ pub(super) struct Table(String);
 
 impl Table {
     /// Adds the median and the range of some runs.
-    pub(super) fn add(&mut self, what: &str, mut values: Vec<f64>) -> Result<()> {
+    pub(super) fn add(&mut self, label: &str, mut values: Vec<f64>) -> Result<()> {
         values.sort_by(f64::total_cmp);
         let [low, median, high] = [0, values.len() / 2, values.len() - 1].map(|n| values[n]);
         let n = if high < 10.0 { 2 } else { 1 };
-        let row = format!("| {what} | {median:.n$} [{low:.n$} to {high:.n$}] |");
+        let row = format!("| {label} | {median:.n$} [{low:.n$} to {high:.n$}] |");
         progress(&row);
         Ok(writeln!(self.0, "{row}")?)
     }
 
     pub(super) fn measure(
         &mut self,
-        what: &str,
+        label: &str,
         runs: usize,
         run: impl FnMut() -> Result<f64>,
     ) -> Result<()> {
         let values = std::iter::repeat_with(run).take(runs);
-        self.add(what, values.collect::<Result<_>>()?)
+        self.add(label, values.collect::<Result<_>>()?)
     }
 
     /// Returns the table, preceded by a description of the machine and the file system of `dir`.

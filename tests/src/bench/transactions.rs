@@ -5,15 +5,15 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::client::loadgen_after;
-use super::driver::{Driver, Place, Shape};
-use super::loads::{Contestant, PARTITIONS, Sample, Span};
+use super::driver::{Driver, RunConfig, Workload};
+use super::loads::{BenchBroker, PARTITIONS, RunTime, Sample};
 
 /// The topic whose offsets are committed, and its partitions.
 pub(super) const INPUT: (&str, i32) = ("input", 64);
 
 /// The names and default duration of a broker's `number`th case.
-pub(super) fn place(bootstrap: &str, number: u32) -> Place {
-    Place {
+pub(super) fn run_config(bootstrap: &str, number: u32) -> RunConfig {
+    RunConfig {
         bootstrap: bootstrap.to_owned(),
         name: format!("bench-{number}"),
         topic: format!("transactions-{number}"),
@@ -25,28 +25,28 @@ pub(super) fn place(bootstrap: &str, number: u32) -> Place {
 
 /// Runs Java producers on `topic`, and checks their records, markers and offsets.
 pub(super) fn java(
-    one: &mut Contestant,
+    one: &mut BenchBroker,
     driver: &mut Driver,
     topic: &str,
-    shape: &Shape,
-    span: Span,
+    workload: &Workload,
+    span: RunTime,
 ) -> Result<Sample> {
-    let place = Place {
+    let config = RunConfig {
         topic: topic.to_owned(),
         warmup: span.warm_up,
         time: span.time,
         // Applications keep their transactional IDs, so runs of one shape share theirs.
-        ..place(&one.broker.address(), shape.producers)
+        ..run_config(&one.broker.address(), workload.producers)
     };
-    driver.prepare(shape, &place)?;
-    let before = one.broker.spent()?;
-    let outcome = driver.run(&place)?;
-    let cost = one.broker.spent()?.per(&before, outcome.all as f64);
-    let all = outcome.all + u64::from(shape.producers);
-    let each = u64::from(shape.records + shape.touched);
+    driver.prepare(workload, &config)?;
+    let before = one.broker.usage()?;
+    let outcome = driver.run(&config)?;
+    let cost = one.broker.usage()?.per(&before, outcome.all as f64);
+    let all = outcome.all + u64::from(workload.producers);
+    let each = u64::from(workload.records + workload.touched);
     one.client.expect_decided(topic, PARTITIONS, all * each)?;
-    if shape.offsets {
-        let groups = (0..shape.producers).map(|number| format!("{}-{number}", place.name));
+    if workload.offsets {
+        let groups = (0..workload.producers).map(|number| format!("{}-{number}", config.name));
         let groups: Vec<String> = groups.collect();
         one.client.expect_committed(&groups, INPUT, all)?;
     }
@@ -58,14 +58,19 @@ pub(super) fn java(
 }
 
 /// Runs one-record transactions from the load generator, with a connection for each ID.
-pub(super) fn generated(one: &mut Contestant, topic: &str, ids: u32, span: Span) -> Result<Sample> {
+pub(super) fn generated(
+    one: &mut BenchBroker,
+    topic: &str,
+    ids: u32,
+    span: RunTime,
+) -> Result<Sample> {
     let command = format!(
         "transact --topic {topic} --partitions {PARTITIONS} --ids {ids} --id-prefix bench-{ids} \
          --connections {ids} --record-bytes 100 {span}"
     );
     let address = one.broker.address();
-    let (before, report) = loadgen_after(&address, &command, || one.broker.spent())?;
-    let cost = one.broker.spent()?.per(&before, report.all_records as f64);
+    let (before, report) = loadgen_after(&address, &command, || one.broker.usage())?;
+    let cost = one.broker.usage()?.per(&before, report.all_records as f64);
     // Each has a record and a marker.
     let offsets = 2 * report.all_records;
     one.client.expect_decided(topic, PARTITIONS, offsets)?;

@@ -27,7 +27,7 @@ pub(crate) fn partitions_of(name: &str) -> usize {
 /// Creates and deletes topics for ever.
 pub(crate) async fn churn(client: Client, auto_partitions: u32) {
     // A creation that a broken connection interrupted is retried.
-    let mut again: Option<String> = None;
+    let mut retry: Option<String> = None;
     loop {
         let connection = client.connect().await;
         for _ in 0..=client.world.below(20) {
@@ -35,9 +35,9 @@ pub(crate) async fn churn(client: Client, auto_partitions: u32) {
                 0..5 => {
                     let (number, partitions) = (client.world.below(2), client.world.below(2));
                     let fresh = format!("churn-{number}-{}", 1 + partitions);
-                    let name = again.take().unwrap_or(fresh);
+                    let name = retry.take().unwrap_or(fresh);
                     let done = create(&client, &connection, &name).await;
-                    again = done.is_none().then_some(name);
+                    retry = done.is_none().then_some(name);
                     done
                 }
                 5..8 => delete(&client, &connection).await,
@@ -80,12 +80,12 @@ pub(crate) async fn create(client: &Client, connection: &Connection, name: &str)
         .with_topics(vec![topic])
         .with_timeout_ms(30_000);
     let request = ApiRequest::CreateTopics(Box::new(request));
-    let answer = client.ask(connection, request, 7).await?;
-    let ApiResponse::CreateTopics(answer) = answer else {
+    let response = client.call(connection, request, 7).await?;
+    let ApiResponse::CreateTopics(response) = response else {
         client.history.violation("another answer to CreateTopics");
         return None;
     };
-    let result = answer.topics.first()?;
+    let result = response.topics.first()?;
     client.world.note(&format!(
         "create {name}: {} {} by {}",
         result.error_code, result.topic_id, connection.server
@@ -97,8 +97,8 @@ pub(crate) async fn create(client: &Client, connection: &Connection, name: &str)
         Some(ResponseError::TopicAlreadyExists) => {}
         Some(error) if error.is_retriable() => {}
         Some(error) => {
-            let what = format!("CreateTopics {name} was answered with {error:?}");
-            client.history.violation(&what);
+            let message = format!("CreateTopics {name} was answered with {error:?}");
+            client.history.violation(&message);
         }
     }
     Some(result.error_code)
@@ -107,8 +107,8 @@ pub(crate) async fn create(client: &Client, connection: &Connection, name: &str)
 async fn delete(client: &Client, connection: &Connection) -> Option<i16> {
     let topics = client.history.topics().into_iter();
     let churned: Vec<(Uuid, String)> = topics
-        .filter(|(_, fate)| !fate.deleted && !fate.name.starts_with("main"))
-        .map(|(id, fate)| (id, fate.name))
+        .filter(|(_, state)| !state.deleted && !state.name.starts_with("main"))
+        .map(|(id, state)| (id, state.name))
         .collect();
     if churned.is_empty() {
         return Some(0);
@@ -122,12 +122,12 @@ async fn delete(client: &Client, connection: &Connection) -> Option<i16> {
         .with_topics(vec![state])
         .with_timeout_ms(30_000);
     let request = ApiRequest::DeleteTopics(Box::new(request));
-    let answer = client.ask(connection, request, 6).await?;
-    let ApiResponse::DeleteTopics(answer) = answer else {
+    let response = client.call(connection, request, 6).await?;
+    let ApiResponse::DeleteTopics(response) = response else {
         client.history.violation("another answer to DeleteTopics");
         return None;
     };
-    let code = answer.responses.first()?.error_code;
+    let code = response.responses.first()?.error_code;
     let server = connection.server;
     client
         .world
@@ -137,8 +137,8 @@ async fn delete(client: &Client, connection: &Connection) -> Option<i16> {
         Some(ResponseError::UnknownTopicId) => {}
         Some(error) if error.is_retriable() => {}
         Some(error) => {
-            let what = format!("DeleteTopics {name} was answered with {error:?}");
-            client.history.violation(&what);
+            let message = format!("DeleteTopics {name} was answered with {error:?}");
+            client.history.violation(&message);
         }
     }
     Some(code)
@@ -158,46 +158,48 @@ async fn observe(
         if topic.error_code != 0 {
             continue;
         }
-        let gone = before.get(&topic.topic_id).is_some_and(|fate| fate.deleted);
+        let gone = before
+            .get(&topic.topic_id)
+            .is_some_and(|state| state.deleted);
         if newest && gone {
-            let what = format!("topic {} is back after its deletion", topic.topic_id);
-            client.history.violation(&what);
+            let message = format!("topic {} is back after its deletion", topic.topic_id);
+            client.history.violation(&message);
         }
-        seen(client, &topic);
+        record_topic(client, &topic);
     }
     Some(0)
 }
 
 /// Records a topic from a Metadata response, and checks that it has all its partitions.
-pub(crate) fn seen(client: &Client, topic: &MetadataResponseTopic) {
+pub(crate) fn record_topic(client: &Client, topic: &MetadataResponseTopic) {
     let name = topic.name.as_ref().map_or("", |name| name.as_str());
     client
         .history
         .topic(topic.topic_id, name, topic.partitions.len());
     if topic.partitions.len() != partitions_of(name) {
-        let what = format!("topic {name} has {} partitions", topic.partitions.len());
-        client.history.violation(&what);
+        let message = format!("topic {name} has {} partitions", topic.partitions.len());
+        client.history.violation(&message);
     }
 }
 
 /// Requests producer IDs for ever.
-pub(crate) async fn ids(client: Client) {
+pub(crate) async fn request_producer_ids(client: Client) {
     loop {
         let connection = client.connect().await;
-        let mut flights = std::collections::VecDeque::new();
+        let mut in_flight = std::collections::VecDeque::new();
         loop {
-            while flights.len() < IDS_IN_FLIGHT {
+            while in_flight.len() < IDS_IN_FLIGHT {
                 match connection.send(init_producer_id(), 4, Vec::new()).await {
-                    Ok(wait) => flights.push_back(wait),
+                    Ok(wait) => in_flight.push_back(wait),
                     Err(_) => break,
                 }
             }
-            let Some(wait) = flights.pop_front() else {
+            let Some(wait) = in_flight.pop_front() else {
                 break;
             };
-            match client.answer(wait).await {
-                Some(ApiResponse::InitProducerId(answer)) if answer.error_code == 0 => {
-                    client.history.session(answer.producer_id.0);
+            match client.await_response(wait).await {
+                Some(ApiResponse::InitProducerId(response)) if response.error_code == 0 => {
+                    client.history.session(response.producer_id.0);
                 }
                 Some(_) => client.pause(1, 20).await,
                 None => break,

@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError;
 
 use super::admin;
 use super::clients::{Client, ReadBatch, Target, read_batches};
-use super::history::{BatchId, Place, RecordId};
+use super::history::{BatchId, RecordId, TopicPartition};
 use super::net::Connection;
 use super::producer::produce_request;
 use super::reader::{contiguous, fetch_request};
@@ -18,7 +18,7 @@ use crate::raw::batch::{BatchSpec, Record};
 /// Batches in the deduplication window.
 const WINDOW: usize = 5;
 /// Maximum retries after retriable errors.
-const TRIES: u32 = 200;
+const RETRIES_MAX: u32 = 200;
 
 /// Why a check could not be made.
 pub(crate) type Failure = String;
@@ -26,18 +26,18 @@ pub(crate) type Failure = String;
 /// Checks everything against a broker without faults.
 pub(crate) async fn check(client: &Client) -> Result<(), Failure> {
     let connection = client.connect().await;
-    let (targets, offline) = topics(client, &connection).await?;
+    let (targets, offline) = check_topics(client, &connection).await?;
     for target in targets
         .iter()
         .filter(|target| !txns::is_topic(&target.name))
     {
         for partition in 0..target.partitions {
-            let place = (target.id, partition);
-            if offline.contains(&place) {
+            let tp = (target.id, partition);
+            if offline.contains(&tp) {
                 continue;
             }
-            let log = read_log(client, &connection, place, 0).await?;
-            let committed = read_log(client, &connection, place, 1).await?;
+            let log = read_log(client, &connection, tp, 0).await?;
+            let committed = read_log(client, &connection, tp, 1).await?;
             let [all, stable] = [&log, &committed].map(|log| {
                 // Compares offsets, because merging files may drop a batch that compaction emptied.
                 let offsets = log
@@ -47,23 +47,23 @@ pub(crate) async fn check(client: &Client) -> Result<(), Failure> {
                 offsets.collect::<Vec<_>>()
             });
             if all != stable {
-                let what = format!("{place:?}: the isolations differ: {all:?}, {stable:?}");
-                client.history.violation(&what);
+                let message = format!("{tp:?}: the isolations differ: {all:?}, {stable:?}");
+                client.history.violation(&message);
             }
-            against_history(client, place, &log);
+            check_against_history(client, tp, &log);
             if client.history.failed() {
                 return Ok(());
             }
             if log.start == 0 && !client.history.compacts() {
-                window(client, &connection, target, place, &log.batches).await?;
+                check_dedupe_window(client, &connection, target, tp, &log.batches).await?;
             }
         }
     }
     let known: BTreeSet<_> = targets.iter().map(|target| target.id).collect();
-    for place in client.history.places() {
-        if !known.contains(&place.0) && !client.history.may_be_deleted(place.0) {
-            let what = format!("{place:?} is gone, and nobody deleted its topic");
-            client.history.violation(&what);
+    for tp in client.history.partitions() {
+        if !known.contains(&tp.0) && !client.history.may_be_deleted(tp.0) {
+            let message = format!("{tp:?} is gone, and nobody deleted its topic");
+            client.history.violation(&message);
         }
     }
     Ok(())
@@ -71,24 +71,24 @@ pub(crate) async fn check(client: &Client) -> Result<(), Failure> {
 
 /// Checks that the expected topics exist with all partitions online. Returns the topics, and the
 /// partitions that a power cut without fsync corrupted.
-async fn topics(
+async fn check_topics(
     client: &Client,
     connection: &Connection,
-) -> Result<(Vec<Target>, BTreeSet<Place>), Failure> {
+) -> Result<(Vec<Target>, BTreeSet<TopicPartition>), Failure> {
     let mut offline = BTreeSet::new();
     let listed = client.metadata(connection, None, false).await;
     let listed = listed.ok_or("no answer to Metadata")?;
     let mut targets = Vec::new();
     for topic in &listed {
-        admin::seen(client, topic);
-        let whole = topic.error_code == 0
+        admin::record_topic(client, topic);
+        let is_healthy = topic.error_code == 0
             && topic
                 .partitions
                 .iter()
                 .all(|p| p.error_code == 0 && p.leader_id.0 == 0);
-        let damaged = topic.partitions.iter().filter(|p| p.error_code == 5);
-        offline.extend(damaged.map(|p| (topic.topic_id, p.partition_index)));
-        if !whole && client.history.durable() {
+        let leaderless = topic.partitions.iter().filter(|p| p.error_code == 5);
+        offline.extend(leaderless.map(|p| (topic.topic_id, p.partition_index)));
+        if !is_healthy && client.history.durable() {
             client
                 .history
                 .violation(&format!("topic {topic:?} is not whole"));
@@ -102,13 +102,13 @@ async fn topics(
             partitions: i32::try_from(topic.partitions.len()).unwrap_or(0),
         });
     }
-    for (id, fate) in client.history.topics() {
-        let there = targets.iter().any(|target| target.id == id);
-        if there && fate.deleted {
-            client.history.violation(&format!("{fate:?} {id} is back"));
+    for (id, state) in client.history.topics() {
+        let exists = targets.iter().any(|target| target.id == id);
+        if exists && state.deleted {
+            client.history.violation(&format!("{state:?} {id} is back"));
         }
-        if !there && !fate.delete_sent {
-            client.history.violation(&format!("{fate:?} {id} is gone"));
+        if !exists && !state.delete_sent {
+            client.history.violation(&format!("{state:?} {id} is gone"));
         }
     }
     Ok((targets, offline))
@@ -130,17 +130,17 @@ pub(crate) struct Log {
 pub(crate) async fn read_log(
     client: &Client,
     connection: &Connection,
-    place: Place,
+    tp: TopicPartition,
     isolation: i8,
 ) -> Result<Log, Failure> {
     let mut log = Log::default();
     let mut next = 0;
     let mut tries = 0;
     loop {
-        let request = fetch_request(&BTreeMap::from([(place, next)]), 0, -1, isolation, 0);
-        let answer = client.ask(connection, request, 13).await;
-        let Some(ApiResponse::Fetch(reply)) = answer else {
-            return Err(format!("no answer to a read of {place:?}"));
+        let request = fetch_request(&BTreeMap::from([(tp, next)]), 0, -1, isolation, 0);
+        let response = client.call(connection, request, 13).await;
+        let Some(ApiResponse::Fetch(reply)) = response else {
+            return Err(format!("no answer to a read of {tp:?}"));
         };
         let partition = reply
             .topics
@@ -149,24 +149,26 @@ pub(crate) async fn read_log(
         let partition = partition.ok_or("an empty answer to Fetch")?;
         match ResponseError::try_from_code(partition.error_code) {
             None => {}
-            Some(ResponseError::OffsetOutOfRange) if next == 0 && client.history.trims() => {
-                let start = client.earliest(connection, place).await;
+            Some(ResponseError::OffsetOutOfRange)
+                if next == 0 && client.history.has_retention() =>
+            {
+                let start = client.log_start_offset(connection, tp).await;
                 log.start = start
                     .filter(|start| *start > 0)
                     .ok_or("a log without a start")?;
                 next = log.start;
                 continue;
             }
-            Some(error) if error.is_retriable() && tries < TRIES => {
+            Some(error) if error.is_retriable() && tries < RETRIES_MAX => {
                 tries += 1;
                 client.pause(10, 20).await;
                 continue;
             }
-            Some(error) => return Err(format!("a read of {place:?} from {next}: {error:?}")),
+            Some(error) => return Err(format!("a read of {tp:?} from {next}: {error:?}")),
         }
         let batches = read_batches(&partition.records)?;
-        let behind = contiguous(next, &batches, client.history.compacts());
-        next = behind.map_err(|why| format!("{place:?}: {why}"))?;
+        let end_offset = contiguous(next, &batches, client.history.compacts());
+        next = end_offset.map_err(|why| format!("{tp:?}: {why}"))?;
         log.batches.extend(batches);
         log.aborted
             .extend(partition.aborted_transactions.iter().flatten());
@@ -185,7 +187,7 @@ pub(crate) async fn read_log(
 }
 
 /// Checks a log's offsets, acknowledged records and sequence order against the history.
-fn against_history(client: &Client, place: Place, log: &Log) {
+fn check_against_history(client: &Client, tp: TopicPartition, log: &Log) {
     let history = &client.history;
     let mut at: BTreeMap<RecordId, i64> = BTreeMap::new();
     let mut newest: BTreeMap<u8, i64> = BTreeMap::new();
@@ -193,8 +195,8 @@ fn against_history(client: &Client, place: Place, log: &Log) {
     let mut end = log.start;
     for batch in &log.batches {
         end = batch.header.last_offset() + 1;
-        for (offset, record) in batch.placed() {
-            history.seen(place, offset, record);
+        for (offset, record) in batch.with_offsets() {
+            history.seen(tp, offset, record);
             newest.insert(record.key(), offset);
             if let Some(before) = at.insert(record, offset) {
                 history.violation(&format!("{record:?} is at {before} and at {offset}"));
@@ -209,7 +211,7 @@ fn against_history(client: &Client, place: Place, log: &Log) {
         }
     }
     for (batch, ack) in history.acknowledged() {
-        if batch.first.place != place {
+        if batch.first.tp != tp {
             continue;
         }
         let records = batch.records().zip(ack.offset..);
@@ -230,20 +232,20 @@ fn against_history(client: &Client, place: Place, log: &Log) {
             }
         }
     }
-    let (seen, shown) = history.known(place);
+    let (seen, shown) = history.known(tp);
     let gone = seen.range(end..).next();
     if gone.is_some() || shown > end {
         history.violation(&format!(
-            "{place:?} ends at {end}; {gone:?} was seen, and an end of {shown} was shown"
+            "{tp:?} ends at {end}; {gone:?} was seen, and an end of {shown} was shown"
         ));
     }
-    for batch in history.refusals() {
+    for batch in history.rejections() {
         let justified = last
             .get(&batch.first.session)
             .is_some_and(|sequence| *sequence > batch.first.sequence);
         // Retention or compaction may have deleted the record that justifies the rejection.
-        let whole = log.start == 0 && !history.compacts();
-        if batch.first.place == place && history.durable() && whole && !justified {
+        let is_complete = log.start == 0 && !history.compacts();
+        if batch.first.tp == tp && history.durable() && is_complete && !justified {
             history.violation(&format!(
                 "{batch:?} was next and was refused as out of order"
             ));
@@ -300,11 +302,11 @@ impl Model {
 }
 
 /// Probes deduplication for each producer with its last batches, older ones, and new ones.
-async fn window(
+async fn check_dedupe_window(
     client: &Client,
     connection: &Connection,
     target: &Target,
-    place: Place,
+    tp: TopicPartition,
     log: &[ReadBatch],
 ) -> Result<(), Failure> {
     let mut model = Model::replay(log);
@@ -319,15 +321,15 @@ async fn window(
         }
     }
     for (batch, _) in client.history.forgotten() {
-        if batch.first.place == place {
+        if batch.first.tp == tp {
             sessions.entry(batch.first.session).or_default().push(batch);
         }
     }
     for (session, mut batches) in sessions {
         batches.sort_unstable();
         batches.dedup();
-        let behind = batches.len().saturating_sub(WINDOW + 3);
-        let mut probes = batches.split_off(behind);
+        let skipped = batches.len().saturating_sub(WINDOW + 3);
+        let mut probes = batches.split_off(skipped);
         let Some(last) = probes.last().copied() else {
             continue;
         };
@@ -335,7 +337,7 @@ async fn window(
         for (sequence, count) in [(next + 7, 1), (next, 2), (next, 2), (next + 2, 1)] {
             let first = RecordId {
                 session,
-                place,
+                tp,
                 sequence,
             };
             probes.push(BatchId { first, count });
@@ -367,25 +369,25 @@ async fn probe(
             .collect(),
         ..BatchSpec::default()
     };
-    let request = produce_request(target, true, batch.first.place.1, &spec.build());
-    let answer = client.ask(connection, request, 13).await;
-    let Some(ApiResponse::Produce(answer)) = answer else {
+    let request = produce_request(target, true, batch.first.tp.1, &spec.build());
+    let response = client.call(connection, request, 13).await;
+    let Some(ApiResponse::Produce(response)) = response else {
         return Err("no answer to Produce".to_owned());
     };
-    let partition = answer
+    let partition = response
         .responses
         .first()
         .and_then(|topic| topic.partition_responses.first());
     let partition = partition.ok_or("an empty answer to Produce")?;
     let expected = model.expect(producer_id, batch.first.sequence, batch.count);
     let (code, offset) = (partition.error_code, partition.base_offset);
-    let right = match expected {
+    let is_expected = match expected {
         Expected::Duplicate(at) | Expected::Appended(at) => code == 0 && offset == at,
         Expected::OutOfOrder => {
             ResponseError::try_from_code(code) == Some(ResponseError::OutOfOrderSequenceNumber)
         }
     };
-    if !right {
+    if !is_expected {
         client.history.violation(&format!(
             "{batch:?} of {producer_id} was answered with {code} at {offset}; the log says \
              {expected:?}"

@@ -19,14 +19,14 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::executor::World;
-use super::history::{History, Place, RecordId};
+use super::history::{History, RecordId, TopicPartition};
 use super::net::{Connection, Network};
 use crate::raw::ops::topic_name;
 
 /// The ListOffsets timestamp that selects the log start offset.
 const EARLIEST: i64 = -2;
 /// How long a client waits for a response.
-pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A topic that clients use.
 #[derive(Debug, Clone)]
@@ -58,7 +58,7 @@ pub(crate) struct ReadBatch {
 
 impl ReadBatch {
     /// The records with their offsets.
-    pub(crate) fn placed(&self) -> impl Iterator<Item = (i64, RecordId)> + '_ {
+    pub(crate) fn with_offsets(&self) -> impl Iterator<Item = (i64, RecordId)> + '_ {
         let records = self.records.iter().copied();
         self.offsets.iter().copied().zip(records)
     }
@@ -76,10 +76,10 @@ impl Client {
         self.connect_elsewhere(None).await
     }
 
-    /// Connects to an instance other than `left`, if there is one.
-    pub(crate) async fn connect_elsewhere(&self, left: Option<u64>) -> Connection {
+    /// Connects to an instance other than `avoid`, if there is one.
+    pub(crate) async fn connect_elsewhere(&self, avoid: Option<u64>) -> Connection {
         loop {
-            if let Some(connection) = self.net.connect(&self.env, left).await {
+            if let Some(connection) = self.net.connect(&self.env, avoid).await {
                 return connection;
             }
             self.pause(5, 60).await;
@@ -87,32 +87,35 @@ impl Client {
     }
 
     /// Waits for a response; `None` on timeout or a broken connection.
-    pub(crate) async fn answer(&self, wait: oneshot::Receiver<ApiResponse>) -> Option<ApiResponse> {
+    pub(crate) async fn await_response(
+        &self,
+        wait: oneshot::Receiver<ApiResponse>,
+    ) -> Option<ApiResponse> {
         tokio::select! {
             biased;
-            answer = wait => answer.ok(),
-            () = self.env.clock.sleep(PATIENCE) => None,
+            response = wait => response.ok(),
+            () = self.env.clock.sleep(REQUEST_TIMEOUT) => None,
         }
     }
 
     /// Sends one request and waits for its response.
-    pub(crate) async fn ask(
+    pub(crate) async fn call(
         &self,
         connection: &Connection,
         request: ApiRequest,
         version: i16,
     ) -> Option<ApiResponse> {
         let wait = connection.send(request, version, Vec::new()).await.ok()?;
-        self.answer(wait).await
+        self.await_response(wait).await
     }
 
     /// Requests a new producer ID, retrying until it succeeds.
     pub(crate) async fn producer_id(&self) -> i64 {
         let mut connection = self.connect().await;
         loop {
-            match self.ask(&connection, init_producer_id(), 4).await {
-                Some(ApiResponse::InitProducerId(answer)) if answer.error_code == 0 => {
-                    return answer.producer_id.0;
+            match self.call(&connection, init_producer_id(), 4).await {
+                Some(ApiResponse::InitProducerId(response)) if response.error_code == 0 => {
+                    return response.producer_id.0;
                 }
                 Some(_) => self.pause(5, 60).await,
                 None => connection = self.connect().await,
@@ -121,10 +124,14 @@ impl Client {
     }
 
     /// The log start offset; `None` if the request fails.
-    pub(crate) async fn earliest(&self, connection: &Connection, place: Place) -> Option<i64> {
-        let name = self.history.topics().get(&place.0)?.name.clone();
+    pub(crate) async fn log_start_offset(
+        &self,
+        connection: &Connection,
+        tp: TopicPartition,
+    ) -> Option<i64> {
+        let name = self.history.topics().get(&tp.0)?.name.clone();
         let partition = ListOffsetsPartition::default()
-            .with_partition_index(place.1)
+            .with_partition_index(tp.1)
             .with_current_leader_epoch(-1)
             .with_timestamp(EARLIEST);
         let topic = ListOffsetsTopic::default()
@@ -134,11 +141,11 @@ impl Client {
             .with_replica_id(BrokerId(-1))
             .with_topics(vec![topic]);
         let request = ApiRequest::ListOffsets(Box::new(request));
-        let ApiResponse::ListOffsets(answer) = self.ask(connection, request, 7).await? else {
+        let ApiResponse::ListOffsets(response) = self.call(connection, request, 7).await? else {
             self.history.violation("another answer to ListOffsets");
             return None;
         };
-        let found = answer.topics.first()?.partitions.first()?;
+        let found = response.topics.first()?.partitions.first()?;
         (found.error_code == 0).then_some(found.offset)
     }
 
@@ -155,8 +162,8 @@ impl Client {
             .with_topics(topics)
             .with_allow_auto_topic_creation(create);
         let request = ApiRequest::Metadata(Box::new(request));
-        match self.ask(connection, request, 12).await {
-            Some(ApiResponse::Metadata(answer)) => Some(answer.body.topics),
+        match self.call(connection, request, 12).await {
+            Some(ApiResponse::Metadata(response)) => Some(response.body.topics),
             _ => None,
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use store_adapter::runtime::{BoxFuture, Env};
-use store_adapter::volume::memory::{Step, StepAnswer, StepFault, StepHook, StepOp, StepOutcome};
+use store_adapter::volume::memory::{Step, StepFault, StepHook, StepOp, StepOutcome, StepResult};
 use tokio::sync::oneshot;
 
 use super::executor::{NodeId, World};
@@ -41,21 +41,21 @@ pub(crate) enum Trap {
     /// The process is killed before the step.
     KillBefore,
     /// The process is killed after the step.
-    KillBehind,
+    KillAfter,
     /// The process is paused before the step.
     Pause,
 }
 
 /// A kind of step on files whose path contains some text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Spot {
+pub(crate) struct StepPattern {
     op: StepOp,
     path: &'static str,
     /// How many matching steps to skip first.
     skip: u64,
 }
 
-impl Spot {
+impl StepPattern {
     /// A rename is matched by its target path.
     pub(crate) const fn at(op: StepOp, path: &'static str) -> Self {
         Self { op, path, skip: 0 }
@@ -65,7 +65,7 @@ impl Spot {
         Self { skip, ..self }
     }
 
-    fn is(&self, step: &Step) -> bool {
+    fn matches(&self, step: &Step) -> bool {
         step.op == self.op
             && step
                 .to
@@ -78,10 +78,10 @@ impl Spot {
 
 struct Armed {
     /// The steps that count; `None` for all.
-    spot: Option<Spot>,
+    pattern: Option<StepPattern>,
     left: u64,
     trap: Trap,
-    sprung: oneshot::Sender<()>,
+    fired: oneshot::Sender<()>,
 }
 
 struct State {
@@ -94,9 +94,9 @@ struct State {
     tickets: u64,
     replacing: Option<String>,
     /// Fault injection has ended.
-    calm: bool,
+    faults_stopped: bool,
     /// Reads of the assignment fail.
-    deaf: bool,
+    assignment_unreadable: bool,
 }
 
 /// One instance's view of the disk.
@@ -130,8 +130,8 @@ impl Disk {
                 victim: None,
                 tickets: 0,
                 replacing: None,
-                calm: false,
-                deaf: false,
+                faults_stopped: false,
+                assignment_unreadable: false,
             }),
         })
     }
@@ -142,21 +142,26 @@ impl Disk {
     }
 
     /// Sets a trap at a matching step.
-    pub(crate) fn arm_at(&self, spot: Spot, trap: Trap) -> oneshot::Receiver<()> {
-        self.set_trap(Some(spot), spot.skip + 1, trap)
+    pub(crate) fn arm_at(&self, pattern: StepPattern, trap: Trap) -> oneshot::Receiver<()> {
+        self.set_trap(Some(pattern), pattern.skip + 1, trap)
     }
 
-    pub(crate) fn set_deaf(&self, deaf: bool) {
-        self.state.lock().deaf = deaf;
+    pub(crate) fn set_assignment_unreadable(&self, unreadable: bool) {
+        self.state.lock().assignment_unreadable = unreadable;
     }
 
-    fn set_trap(&self, spot: Option<Spot>, steps: u64, trap: Trap) -> oneshot::Receiver<()> {
-        let (sprung, wait) = oneshot::channel();
+    fn set_trap(
+        &self,
+        pattern: Option<StepPattern>,
+        steps: u64,
+        trap: Trap,
+    ) -> oneshot::Receiver<()> {
+        let (fired, wait) = oneshot::channel();
         self.state.lock().armed = Some(Armed {
-            spot,
+            pattern,
             left: steps,
             trap,
-            sprung,
+            fired,
         });
         wait
     }
@@ -170,7 +175,7 @@ impl Disk {
     /// Delays the claim until the victim is between its owner check and its rename.
     async fn wait_for_victim(&self, target: &str) {
         let victim = self.state.lock().victim.clone();
-        let Some((victim, area)) = victim.filter(|(_, area)| names_owner(target, area)) else {
+        let Some((victim, area)) = victim.filter(|(_, area)| is_owner_file(target, area)) else {
             return;
         };
         let tickets = victim.state.lock().tickets;
@@ -186,10 +191,12 @@ impl Disk {
         }
     }
 
-    fn named_owner(&self, target: &str) {
+    fn on_owner_written(&self, target: &str) {
         let victim = {
             let mut state = self.state.lock();
-            state.victim.take_if(|(_, area)| names_owner(target, area))
+            state
+                .victim
+                .take_if(|(_, area)| is_owner_file(target, area))
         };
         if let Some((victim, _)) = victim {
             self.world.pause(victim.node);
@@ -197,7 +204,7 @@ impl Disk {
     }
 
     /// Tracks the progress of this instance's file replacements.
-    fn follow(&self, step: &Step) {
+    fn track_replace(&self, step: &Step) {
         let mut state = self.state.lock();
         match step.op {
             StepOp::CreateNew if step.path.file_name().starts_with("t-") => {
@@ -219,15 +226,15 @@ impl Disk {
     }
 
     /// Ends fault injection, and removes the trap.
-    pub(crate) fn calm(&self) {
+    pub(crate) fn stop_faults(&self) {
         let mut state = self.state.lock();
-        (state.calm, state.deaf) = (true, false);
+        (state.faults_stopped, state.assignment_unreadable) = (true, false);
         state.armed = None;
     }
 
     /// True with a probability of `rate` per thousand, until fault injection ends.
-    pub(crate) fn unlucky(&self, rate: u64) -> bool {
-        !self.state.lock().calm && self.world.below(1000) < rate
+    pub(crate) fn should_fail(&self, rate: u64) -> bool {
+        !self.state.lock().faults_stopped && self.world.below(1000) < rate
     }
 
     pub(crate) fn rates(&self) -> DiskRates {
@@ -235,7 +242,7 @@ impl Disk {
     }
 
     /// A step outside the volume, with the same latency and traps.
-    pub(crate) async fn point(&self, name: &str, slow: bool) {
+    pub(crate) async fn fault_point(&self, name: &str, slow: bool) {
         let op = if slow {
             StepOp::SyncData
         } else {
@@ -243,7 +250,7 @@ impl Disk {
         };
         self.latency(op).await;
         self.world.note(&format!("{} {name}", self.server));
-        if let Some(Trap::KillBefore | Trap::KillBehind) = self.spring(None).await {
+        if let Some(Trap::KillBefore | Trap::KillAfter) = self.fire_trap(None).await {
             // Killed: this task is dropped with the others.
             std::future::pending::<()>().await;
         }
@@ -262,9 +269,9 @@ impl Disk {
             ),
         };
         self.world.note(&line);
-        match self.spring(Some(step)).await {
+        match self.fire_trap(Some(step)).await {
             Some(Trap::KillBefore) => return StepOutcome::Stop,
-            Some(Trap::KillBehind) => return StepOutcome::StopAfter,
+            Some(Trap::KillAfter) => return StepOutcome::StopAfter,
             Some(Trap::Pause) | None => {}
         }
         let outcome = self.fault(step);
@@ -275,13 +282,13 @@ impl Disk {
     }
 
     /// Counts a step, and fires the trap if it is due.
-    async fn spring(&self, step: Option<&Step>) -> Option<Trap> {
+    async fn fire_trap(&self, step: Option<&Step>) -> Option<Trap> {
         let armed = {
             let mut state = self.state.lock();
             let armed = state.armed.as_mut()?;
             if armed
-                .spot
-                .is_some_and(|spot| !step.is_some_and(|step| spot.is(step)))
+                .pattern
+                .is_some_and(|pattern| !step.is_some_and(|step| pattern.matches(step)))
             {
                 return None;
             }
@@ -293,11 +300,11 @@ impl Disk {
         };
         let trap = armed.trap;
         match trap {
-            Trap::KillBefore | Trap::KillBehind => self.world.kill(self.node),
+            Trap::KillBefore | Trap::KillAfter => self.world.kill(self.node),
             Trap::Pause => self.world.pause(self.node),
         }
         // The receiver may have been dropped.
-        armed.sprung.send(()).unwrap_or_default();
+        armed.fired.send(()).unwrap_or_default();
         if trap == Trap::Pause {
             // Not scheduled again before it is resumed.
             YieldOnce(false).await;
@@ -306,12 +313,12 @@ impl Disk {
     }
 
     async fn latency(&self, op: StepOp) {
-        let (rates, calm) = {
+        let (rates, faults_stopped) = {
             let state = self.state.lock();
-            (state.rates, state.calm)
+            (state.rates, state.faults_stopped)
         };
         let us = match op {
-            StepOp::SyncData if !calm && self.world.chance(rates.slow_sync) => 200_000,
+            StepOp::SyncData if !faults_stopped && self.world.chance(rates.slow_sync) => 200_000,
             StepOp::SyncData => 100 + self.world.below(10 * rates.latency_us + 1),
             _ => self.world.below(rates.latency_us + 1),
         };
@@ -321,7 +328,7 @@ impl Disk {
     }
 
     fn fault(&self, step: &Step) -> StepOutcome {
-        if self.state.lock().deaf && step.path.file_name() == "assignment.json" {
+        if self.state.lock().assignment_unreadable && step.path.file_name() == "assignment.json" {
             return StepOutcome::Fail(StepFault::Io);
         }
         let rates = self.rates();
@@ -331,17 +338,19 @@ impl Disk {
             StepFault::NoSpace
         };
         match step.op {
-            StepOp::SyncData if self.unlucky(rates.fail_sync) => StepOutcome::Fail(StepFault::Io),
-            StepOp::Allocate if self.unlucky(rates.fail_write) => StepOutcome::Fail(fault),
-            StepOp::WriteAt if self.unlucky(rates.fail_write) => {
+            StepOp::SyncData if self.should_fail(rates.fail_sync) => {
+                StepOutcome::Fail(StepFault::Io)
+            }
+            StepOp::Allocate if self.should_fail(rates.fail_write) => StepOutcome::Fail(fault),
+            StepOp::WriteAt if self.should_fail(rates.fail_write) => {
                 let bytes = self.world.below(step.len + 1);
                 StepOutcome::FailPartly { bytes, fault }
             }
-            StepOp::Rename | StepOp::Remove if self.unlucky(rates.late) => {
+            StepOp::Rename | StepOp::Remove if self.should_fail(rates.late) => {
                 StepOutcome::Late(StepFault::Io)
             }
             StepOp::SyncData | StepOp::Allocate | StepOp::WriteAt => StepOutcome::Proceed,
-            _ if self.unlucky(rates.fail_other) => {
+            _ if self.should_fail(rates.fail_other) => {
                 if step.op.changes() && self.world.chance(50) {
                     StepOutcome::FailAfter(StepFault::Io)
                 } else {
@@ -369,21 +378,21 @@ impl StepHook for Hook {
         Box::pin(async move { disk.decide(&step).await })
     }
 
-    fn after(&self, step: &Step, answer: StepAnswer<'_>) {
+    fn after(&self, step: &Step, result: StepResult<'_>) {
         let disk = &self.0;
-        disk.follow(step);
+        disk.track_replace(step);
         disk.history.step(disk.server, step.path.as_str());
-        match (step.op, answer) {
-            (StepOp::Read, StepAnswer::Bytes(bytes)) => {
+        match (step.op, result) {
+            (StepOp::Read, StepResult::Bytes(bytes)) => {
                 if let Some(shard) = claimed_shard(step.path.as_str())
                     && let Some(instance) = instance_of(bytes)
                 {
                     disk.history.claim_checked(disk.server, shard, instance);
                 }
             }
-            (StepOp::Rename, StepAnswer::Done) => {
+            (StepOp::Rename, StepResult::Done) => {
                 if let Some(to) = &step.to {
-                    disk.named_owner(to.as_str());
+                    disk.on_owner_written(to.as_str());
                     let from = step.path.as_str();
                     disk.history.renamed(Some(disk.server), from, to.as_str());
                 }
@@ -398,7 +407,7 @@ impl StepHook for Hook {
 }
 
 /// Whether `target` is the file that records the owner of `area`.
-fn names_owner(target: &str, area: &str) -> bool {
+fn is_owner_file(target: &str, area: &str) -> bool {
     target == format!("__cluster/owners/{area}/current.json")
 }
 

@@ -269,13 +269,13 @@ impl World {
             anyhow::ensure!(
                 self.steps() < limit,
                 "no end after {step_limit} steps: {}",
-                self.stuck()
+                self.describe_tasks()
             );
-            anyhow::ensure!(self.step(), "nothing can run: {}", self.stuck());
+            anyhow::ensure!(self.step(), "nothing can run: {}", self.describe_tasks());
         }
     }
 
-    fn stuck(&self) -> String {
+    fn describe_tasks(&self) -> String {
         let state = self.state.lock();
         let names: Vec<String> = state
             .tasks
@@ -346,7 +346,7 @@ impl World {
         let mut state = self.state.lock();
         let mut ready = self.ready.0.lock();
         ready.retain(|id| state.tasks.contains_key(id));
-        let able: Vec<TaskId> = ready
+        let runnable: Vec<TaskId> = ready
             .iter()
             .copied()
             .filter(|id| {
@@ -357,10 +357,10 @@ impl World {
                 node.is_some_and(|node| !node.paused)
             })
             .collect();
-        if able.is_empty() {
+        if runnable.is_empty() {
             return None;
         }
-        let chosen = able[state.random.usize(0..able.len())];
+        let chosen = runnable[state.random.usize(0..runnable.len())];
         ready.remove(&chosen);
         let future = state
             .tasks
@@ -523,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn a_killed_node_runs_nothing_more_and_a_paused_one_waits() {
+    fn killed_node_stops_and_paused_node_resumes() {
         let world = World::new(1);
         let (brokers, clients) = (world.node("broker"), world.node("client"));
         let env = world.env(brokers);

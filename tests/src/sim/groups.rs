@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::clients::{Client, Target};
-use super::net::{Connection, Duty};
+use super::net::{Connection, Resource};
 use crate::raw::ops::topic_name;
 
 /// The group that has members.
@@ -43,9 +43,9 @@ pub(crate) const SHARED_GROUP: &str = "shared";
 const SESSION_MS: i32 = 400;
 const REBALANCE_MS: i32 = 600;
 /// The number of partitions that members share.
-const SHARED: i32 = 6;
+const SHARED_PARTITIONS: i32 = 6;
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
-const AGAIN: [i16; 3] = [14, 15, 16];
+const RETRIABLE: [i16; 3] = [14, 15, 16];
 const REBALANCE_IN_PROGRESS: i16 = 27;
 const ILLEGAL_GENERATION: i16 = 22;
 const UNKNOWN_MEMBER_ID: i16 = 25;
@@ -61,23 +61,23 @@ type Generation = (u64, i32);
 
 /// The known state of a key's commits.
 #[derive(Debug, Default, Clone)]
-struct Fate {
+struct CommitState {
     sent: i64,
     /// The largest offset that was acknowledged or fetched.
     acked: i64,
     /// Offsets that were sent but never acknowledged.
-    open: BTreeSet<i64>,
+    unacked: BTreeSet<i64>,
     /// The largest offset sent before the last acknowledged deletion of the group.
-    gone: i64,
+    deleted_through: i64,
     /// A deletion was sent but not acknowledged, so it may take effect at any later time.
-    may_go: bool,
+    may_be_deleted: bool,
     /// A deletion is in flight. Its client may be killed before the response arrives.
-    going: bool,
+    delete_in_flight: bool,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    keys: BTreeMap<Key, Fate>,
+    keys: BTreeMap<Key, CommitState>,
     /// The newest generation that each instance has returned for a group.
     generations: BTreeMap<(u64, String), i32>,
     /// Each partition's owner in a generation. Membership is durable, so this holds across servers.
@@ -87,34 +87,38 @@ struct Inner {
     /// The largest offset known to be accepted in each generation.
     accepted: BTreeMap<Key, BTreeMap<Generation, i64>>,
     /// The lowest offset at which each generation started reading.
-    begun: BTreeMap<Key, BTreeMap<Generation, i64>>,
+    start_offsets: BTreeMap<Key, BTreeMap<Generation, i64>>,
     moves_live: bool,
     /// Each consumer-protocol member's view of its assignment.
-    beliefs: BTreeMap<u32, consumers::Belief>,
+    views: BTreeMap<u32, consumers::MemberView>,
     /// Successful heartbeats, by member.
-    stable: BTreeMap<u32, u64>,
-    begins: u64,
+    heartbeats: BTreeMap<u32, u64>,
+    reads_started: u64,
     commits: u64,
-    looks: u64,
+    fetches: u64,
     deletions: u64,
 }
 
 impl Inner {
     /// Records an accepted commit. Fails if a later generation started reading below it.
     fn accept(&mut self, key: &Key, offset: i64) -> Result<(), String> {
-        let Some(of) = self.sent_in.get(&(key.clone(), offset)).copied() else {
+        let Some(generation) = self.sent_in.get(&(key.clone(), offset)).copied() else {
             return Ok(());
         };
-        let of = self.order(of);
+        let generation = self.order(generation);
         let largest = self.accepted.entry(key.clone()).or_default();
-        let largest = largest.entry(of).or_default();
+        let largest = largest.entry(generation).or_default();
         *largest = offset.max(*largest);
-        let Some(begun) = self.begun.get(key) else {
+        let Some(begun) = self.start_offsets.get(key) else {
             return Ok(());
         };
-        let mut later = begun.range((Bound::Excluded(of), Bound::Unbounded));
+        let mut later = begun.range((Bound::Excluded(generation), Bound::Unbounded));
         match later.find(|(_, at)| **at < offset) {
-            Some((by, at)) => Err(below(key, (*by, *at), (of, offset))),
+            Some((reader_generation, at)) => Err(rewind_message(
+                key,
+                (*reader_generation, *at),
+                (generation, offset),
+            )),
             None => Ok(()),
         }
     }
@@ -125,24 +129,42 @@ impl Inner {
     }
 
     /// Records where a generation starts reading. Fails if an earlier one committed past that.
-    fn begin(&mut self, key: &Key, by: Generation, at: i64) -> Result<(), String> {
-        self.begins += 1;
-        let by = self.order(by);
-        let least = self.begun.entry(key.clone()).or_default();
-        let least = least.entry(by).or_insert(at);
+    fn record_start(
+        &mut self,
+        key: &Key,
+        reader_generation: Generation,
+        at: i64,
+    ) -> Result<(), String> {
+        self.reads_started += 1;
+        let reader_generation = self.order(reader_generation);
+        let least = self.start_offsets.entry(key.clone()).or_default();
+        let least = least.entry(reader_generation).or_insert(at);
         *least = at.min(*least);
         let Some(accepted) = self.accepted.get(key) else {
             return Ok(());
         };
-        match accepted.range(..by).find(|(_, offset)| **offset > at) {
-            Some((of, offset)) => Err(below(key, (by, at), (*of, *offset))),
+        match accepted
+            .range(..reader_generation)
+            .find(|(_, offset)| **offset > at)
+        {
+            Some((generation, offset)) => Err(rewind_message(
+                key,
+                (reader_generation, at),
+                (*generation, *offset),
+            )),
             None => Ok(()),
         }
     }
 }
 
-fn below(key: &Key, (by, at): (Generation, i64), (of, offset): (Generation, i64)) -> String {
-    format!("{key:?}: {by:?} began at {at}, though {of:?} had {offset} accepted")
+fn rewind_message(
+    key: &Key,
+    (reader_generation, at): (Generation, i64),
+    (generation, offset): (Generation, i64),
+) -> String {
+    format!(
+        "{key:?}: {reader_generation:?} began at {at}, though {generation:?} had {offset} accepted"
+    )
 }
 
 /// Records and validates the responses to group requests.
@@ -159,31 +181,31 @@ impl Ledger {
     }
 
     /// Successful heartbeats, by member.
-    pub(crate) fn stable(&self) -> BTreeMap<u32, u64> {
-        self.0.lock().stable.clone()
+    pub(crate) fn heartbeats(&self) -> BTreeMap<u32, u64> {
+        self.0.lock().heartbeats.clone()
     }
 
     /// Counts of the operations, for the report.
     pub(crate) fn summary(&self) -> String {
         let inner = self.0.lock();
         let generations = inner.assigned.len();
-        let (commits, looks, deletions) = (inner.commits, inner.looks, inner.deletions);
-        let begins = inner.begins;
+        let (commits, fetches, deletions) = (inner.commits, inner.fetches, inner.deletions);
+        let begins = inner.reads_started;
         format!(
-            "{commits} offsets committed, {looks} looked at, {generations} generations, {begins} \
+            "{commits} offsets committed, {fetches} looked at, {generations} generations, {begins} \
              partitions begun, {deletions} groups deleted"
         )
     }
 
     /// The next offset to commit for a key. A commit outside a generation has generation ID -1.
-    fn next(&self, key: &Key, of: Generation) -> i64 {
+    fn next(&self, key: &Key, generation: Generation) -> i64 {
         let mut inner = self.0.lock();
-        let fate = inner.keys.entry(key.clone()).or_default();
-        fate.sent += 1;
-        let offset = fate.sent;
-        fate.open.insert(offset);
-        if of.1 >= 0 {
-            inner.sent_in.insert((key.clone(), offset), of);
+        let state = inner.keys.entry(key.clone()).or_default();
+        state.sent += 1;
+        let offset = state.sent;
+        state.unacked.insert(offset);
+        if generation.1 >= 0 {
+            inner.sent_in.insert((key.clone(), offset), generation);
         }
         offset
     }
@@ -191,62 +213,68 @@ impl Ledger {
     fn acked(&self, client: &Client, key: &Key, offset: i64) {
         let mut inner = self.0.lock();
         inner.commits += 1;
-        let fate = inner.keys.entry(key.clone()).or_default();
-        fate.open.remove(&offset);
-        fate.acked = fate.acked.max(offset);
+        let state = inner.keys.entry(key.clone()).or_default();
+        state.unacked.remove(&offset);
+        state.acked = state.acked.max(offset);
         let accepted = inner.accept(key, offset);
         drop(inner);
-        judge(client, accepted);
+        report(client, accepted);
     }
 
     /// Records where a member starts reading: the key's state before OffsetFetch, and the offset.
-    fn begins(&self, client: &Client, key: &Key, by: Generation, looked: &(Fate, i64)) {
-        let (before, at) = (&looked.0, looked.1.max(0));
+    fn record_start(
+        &self,
+        client: &Client,
+        key: &Key,
+        reader_generation: Generation,
+        fetched: &(CommitState, i64),
+    ) {
+        let (before, at) = (&fetched.0, fetched.1.max(0));
         let mut inner = self.0.lock();
         let now = inner.keys.entry(key.clone()).or_default();
-        if before.open.contains(&at) || now.open.contains(&at) {
+        if before.unacked.contains(&at) || now.unacked.contains(&at) {
             // An unacknowledged commit may have been applied after commits that were sent later.
             return;
         }
-        let begun = inner.begin(key, by, at);
+        let begun = inner.record_start(key, reader_generation, at);
         drop(inner);
-        judge(client, begun);
+        report(client, begun);
     }
 
     /// A copy of a key's state, taken before an OffsetFetch request.
-    fn before(&self, key: &Key) -> Fate {
+    fn snapshot(&self, key: &Key) -> CommitState {
         self.0.lock().keys.get(key).cloned().unwrap_or_default()
     }
 
     /// Validates a fetched offset. `before` is the key's state before the request.
-    fn seen(&self, client: &Client, key: &Key, before: &Fate, offset: i64) {
+    fn check_fetched(&self, client: &Client, key: &Key, before: &CommitState, offset: i64) {
         let mut inner = self.0.lock();
-        inner.looks += 1;
-        let fate = inner.keys.entry(key.clone()).or_default();
+        inner.fetches += 1;
+        let state = inner.keys.entry(key.clone()).or_default();
         // OffsetFetch returns -1 for no offset, which orders before the first commit.
         let offset = offset.max(0);
-        let late = before.open.contains(&offset) || fate.open.contains(&offset);
-        let lost = offset < before.acked && !before.may_go && !before.going;
-        let back = (1..=before.gone).contains(&offset);
-        if offset > fate.sent || ((lost || back) && !late) {
-            let what = format!("{key:?}: {offset} is committed, of {before:?}");
+        let late = before.unacked.contains(&offset) || state.unacked.contains(&offset);
+        let lost = offset < before.acked && !before.may_be_deleted && !before.delete_in_flight;
+        let back = (1..=before.deleted_through).contains(&offset);
+        if offset > state.sent || ((lost || back) && !late) {
+            let message = format!("{key:?}: {offset} is committed, of {before:?}");
             drop(inner);
-            client.history.violation(&what);
+            client.history.violation(&message);
             return;
         }
         if !late {
-            fate.acked = fate.acked.max(offset);
+            state.acked = state.acked.max(offset);
         }
         let accepted = inner.accept(key, offset);
         drop(inner);
-        judge(client, accepted);
+        report(client, accepted);
     }
 
     /// Whether the only client that commits for a group is deleting it.
-    fn deleting(&self, group: &str, going: bool) {
+    fn deleting(&self, group: &str, in_flight: bool) {
         let mut inner = self.0.lock();
-        for (_, fate) in inner.keys.iter_mut().filter(|(key, _)| key.0 == group) {
-            fate.going = going;
+        for (_, state) in inner.keys.iter_mut().filter(|(key, _)| key.0 == group) {
+            state.delete_in_flight = in_flight;
         }
     }
 
@@ -254,12 +282,12 @@ impl Ledger {
     fn deleted(&self, group: &str, certainly: bool) {
         let mut inner = self.0.lock();
         inner.deletions += u64::from(certainly);
-        for (_, fate) in inner.keys.iter_mut().filter(|(key, _)| key.0 == group) {
+        for (_, state) in inner.keys.iter_mut().filter(|(key, _)| key.0 == group) {
             if certainly {
-                fate.acked = 0;
-                fate.gone = fate.sent;
+                state.acked = 0;
+                state.deleted_through = state.sent;
             } else {
-                fate.may_go = true;
+                state.may_be_deleted = true;
             }
         }
     }
@@ -291,25 +319,25 @@ impl Ledger {
                 .entry(*partition)
                 .or_insert_with(|| member.id.to_string());
             if *owner != member.id.as_str() {
-                let what = format!(
+                let message = format!(
                     "{place:?}: {partition} belongs to {owner} and {}",
                     member.id
                 );
                 drop(inner);
-                client.history.violation(&what);
+                client.history.violation(&message);
                 return;
             }
         }
     }
 
     fn heartbeat(&self, number: u32) {
-        *self.0.lock().stable.entry(number).or_default() += 1;
+        *self.0.lock().heartbeats.entry(number).or_default() += 1;
     }
 }
 
-fn judge(client: &Client, outcome: Result<(), String>) {
-    if let Err(what) = outcome {
-        client.history.violation(&what);
+fn report(client: &Client, outcome: Result<(), String>) {
+    if let Err(message) = outcome {
+        client.history.violation(&message);
     }
 }
 
@@ -327,7 +355,7 @@ struct Membership {
     id: StrBytes,
     generation: i32,
     /// The generation of the last asynchronous commit, and whether that commit has finished.
-    behind: Option<(Generation, Arc<AtomicBool>)>,
+    async_commit: Option<(Generation, Arc<AtomicBool>)>,
 }
 
 impl Membership {
@@ -339,9 +367,9 @@ impl Membership {
 
     /// Whether a commit of this generation may still be in flight. The next commit could overtake
     /// it on another connection.
-    fn is_behind(&self, of: Generation) -> bool {
-        let behind = self.behind.as_ref();
-        behind.is_some_and(|(sent, heard)| *sent == of && !heard.load(Ordering::Relaxed))
+    fn has_commit_in_flight(&self, generation: Generation) -> bool {
+        let behind = self.async_commit.as_ref();
+        behind.is_some_and(|(sent, done)| *sent == generation && !done.load(Ordering::Relaxed))
     }
 }
 
@@ -352,7 +380,7 @@ struct Sent {
     of: Generation,
     /// A newer generation already existed when it was sent.
     stale: bool,
-    answer: oneshot::Receiver<ApiResponse>,
+    response: oneshot::Receiver<ApiResponse>,
 }
 
 /// Commits one offset and records the response; `None` when the connection broke.
@@ -364,7 +392,7 @@ async fn commit(
     member: &Membership,
 ) -> Option<i16> {
     let sent = send_commit(ledger, connection, key, member).await?;
-    heard_commit(client, ledger, sent).await
+    await_commit(client, ledger, sent).await
 }
 
 async fn send_commit(
@@ -374,9 +402,9 @@ async fn send_commit(
     member: &Membership,
 ) -> Option<Sent> {
     let (group, topic, partition) = key;
-    let of = (connection.server, member.generation);
-    let stale = of.1 >= 0 && of.1 < ledger.generation(of.0, group);
-    let offset = ledger.next(key, of);
+    let generation = (connection.server, member.generation);
+    let stale = generation.1 >= 0 && generation.1 < ledger.generation(generation.0, group);
+    let offset = ledger.next(key, generation);
     let partition = OffsetCommitRequestPartition::default()
         .with_partition_index(*partition)
         .with_committed_offset(offset)
@@ -393,40 +421,43 @@ async fn send_commit(
         .with_topics(vec![topic]);
     let request = ApiRequest::OffsetCommit(Box::new(request));
     let version = if group == consumers::GROUP { 9 } else { 8 };
-    let answer = connection.send(request, version, Vec::new()).await.ok()?;
+    let response = connection.send(request, version, Vec::new()).await.ok()?;
     Some(Sent {
         key: key.clone(),
         offset,
-        of,
+        of: generation,
         stale,
-        answer,
+        response,
     })
 }
 
-async fn heard_commit(client: &Client, ledger: &Ledger, sent: Sent) -> Option<i16> {
+async fn await_commit(client: &Client, ledger: &Ledger, sent: Sent) -> Option<i16> {
     let Sent {
-        key, offset, of, ..
+        key,
+        offset,
+        of: generation,
+        ..
     } = sent;
-    let ApiResponse::OffsetCommit(answer) = client.answer(sent.answer).await? else {
+    let ApiResponse::OffsetCommit(response) = client.await_response(sent.response).await? else {
         client.history.violation("another answer to OffsetCommit");
         return None;
     };
-    let code = answer.topics.first()?.partitions.first()?.error_code;
-    client
-        .world
-        .note(&format!("commit {key:?} {offset}: {code} of {of:?}"));
+    let code = response.topics.first()?.partitions.first()?.error_code;
+    client.world.note(&format!(
+        "commit {key:?} {offset}: {code} of {generation:?}"
+    ));
     match code {
         0 if sent.stale => {
-            let what = format!("{key:?}: a commit of an old generation was taken");
-            client.history.violation(&what);
+            let message = format!("{key:?}: a commit of an old generation was taken");
+            client.history.violation(&message);
         }
         0 => ledger.acked(client, &key, offset),
-        UNKNOWN_MEMBER_ID | ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS if of.1 >= 0 => {}
+        UNKNOWN_MEMBER_ID | ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS if generation.1 >= 0 => {}
         STALE_MEMBER_EPOCH if key.0 == consumers::GROUP => {}
-        code if AGAIN.contains(&code) => {}
+        code if RETRIABLE.contains(&code) => {}
         code => {
-            let what = format!("OffsetCommit {key:?} was answered with {code}");
-            client.history.violation(&what);
+            let message = format!("OffsetCommit {key:?} was answered with {code}");
+            client.history.violation(&message);
         }
     }
     Some(code)
@@ -434,46 +465,46 @@ async fn heard_commit(client: &Client, ledger: &Ledger, sent: Sent) -> Option<i1
 
 /// Fetches a committed offset, and returns it with the key's state before the request. `None` on a
 /// broken connection or an error response.
-async fn look(
+async fn fetch_offset(
     client: &Client,
     ledger: &Ledger,
     connection: &Connection,
     key: &Key,
-) -> Option<(Fate, i64)> {
+) -> Option<(CommitState, i64)> {
     let (group, topic, partition) = key;
-    let before = ledger.before(key);
-    let asked = OffsetFetchRequestTopic::default()
+    let before = ledger.snapshot(key);
+    let request_topic = OffsetFetchRequestTopic::default()
         .with_name(topic_name(topic))
         .with_partition_indexes(vec![*partition]);
     let request = OffsetFetchRequest::default()
         .with_group_id(group_id(group))
-        .with_topics(Some(vec![asked]))
+        .with_topics(Some(vec![request_topic]))
         .with_require_stable(client.world.chance(50));
     let request = ApiRequest::OffsetFetch(Box::new(request));
     // A replaced instance may respond from stale state, as a Kafka coordinator does.
-    let duty = Duty::Group(group.clone());
-    let newest = || client.net.answers_for(connection.server, &duty);
+    let duty = Resource::Group(group.clone());
+    let newest = || client.net.is_owner(connection.server, &duty);
     let trusted = newest();
-    let ApiResponse::OffsetFetch(answer) = client.ask(connection, request, 7).await? else {
+    let ApiResponse::OffsetFetch(response) = client.call(connection, request, 7).await? else {
         client.history.violation("another answer to OffsetFetch");
         return None;
     };
-    let found = answer.topics.first().and_then(|t| t.partitions.first());
+    let found = response.topics.first().and_then(|t| t.partitions.first());
     let code = match found {
-        Some(found) if answer.error_code == 0 => found.error_code,
-        _ => answer.error_code,
+        Some(found) if response.error_code == 0 => found.error_code,
+        _ => response.error_code,
     };
     match (code, found) {
         (0, Some(found)) => {
             if trusted && newest() {
-                ledger.seen(client, key, &before, found.committed_offset);
+                ledger.check_fetched(client, key, &before, found.committed_offset);
             }
             Some((before, found.committed_offset))
         }
-        (code, _) if AGAIN.contains(&code) => None,
+        (code, _) if RETRIABLE.contains(&code) => None,
         (code, _) => {
-            let what = format!("OffsetFetch {key:?} was answered with {code}");
-            client.history.violation(&what);
+            let message = format!("OffsetFetch {key:?} was answered with {code}");
+            client.history.violation(&message);
             None
         }
     }
@@ -484,13 +515,13 @@ async fn delete(client: &Client, ledger: &Ledger, connection: &Connection, group
     let request = DeleteGroupsRequest::default().with_groups_names(vec![group_id(group)]);
     let request = ApiRequest::DeleteGroups(Box::new(request));
     ledger.deleting(group, true);
-    let answer = client.ask(connection, request, 2).await;
+    let response = client.call(connection, request, 2).await;
     ledger.deleting(group, false);
-    let Some(ApiResponse::DeleteGroups(answer)) = answer else {
+    let Some(ApiResponse::DeleteGroups(response)) = response else {
         ledger.deleted(group, false);
         return false;
     };
-    let code = answer
+    let code = response
         .results
         .first()
         .map_or(-1, |result| result.error_code);
@@ -498,10 +529,10 @@ async fn delete(client: &Client, ledger: &Ledger, connection: &Connection, group
     match code {
         0 => ledger.deleted(group, true),
         GROUP_ID_NOT_FOUND => {}
-        code if AGAIN.contains(&code) => ledger.deleted(group, false),
+        code if RETRIABLE.contains(&code) => ledger.deleted(group, false),
         code => {
-            let what = format!("DeleteGroups {group} was answered with {code}");
-            client.history.violation(&what);
+            let message = format!("DeleteGroups {group} was answered with {code}");
+            client.history.violation(&message);
         }
     }
     code != 16
@@ -514,7 +545,7 @@ pub(crate) fn simple(number: u32) -> String {
 
 /// Commits and fetches offsets for a group without members, and sometimes deletes it, for ever. No
 /// other client commits for that group.
-pub(crate) async fn committer(client: Client, ledger: Arc<Ledger>, group: String, on: Target) {
+pub(crate) async fn committer(client: Client, ledger: Arc<Ledger>, group: String, target: Target) {
     let simple = Membership {
         generation: -1,
         ..Membership::default()
@@ -524,18 +555,20 @@ pub(crate) async fn committer(client: Client, ledger: Arc<Ledger>, group: String
         loop {
             let partition = client
                 .world
-                .index(usize::try_from(on.partitions).unwrap_or(1));
+                .index(usize::try_from(target.partitions).unwrap_or(1));
             let partition = i32::try_from(partition).unwrap_or(0);
-            let key = (group.clone(), on.name.clone(), partition);
-            let well = if client.world.chance(2) {
+            let key = (group.clone(), target.name.clone(), partition);
+            let keep_connection = if client.world.chance(2) {
                 delete(&client, &ledger, &connection, &group).await
             } else if client.world.chance(70) {
                 let done = commit(&client, &ledger, &connection, &key, &simple).await;
                 done.is_some_and(|code| code != 16)
             } else {
-                look(&client, &ledger, &connection, &key).await.is_some()
+                fetch_offset(&client, &ledger, &connection, &key)
+                    .await
+                    .is_some()
             };
-            if !well {
+            if !keep_connection {
                 break;
             }
             client.pause(0, 10).await;
@@ -546,36 +579,43 @@ pub(crate) async fn committer(client: Client, ledger: Arc<Ledger>, group: String
 
 /// The group, topic and handles that a member works with.
 #[derive(Clone)]
-pub(crate) struct Share {
+pub(crate) struct MemberContext {
     pub(crate) client: Client,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) group: String,
     /// The topic on which it commits.
-    pub(crate) on: Target,
+    pub(crate) target: Target,
     /// Its number in the run.
     pub(crate) number: u32,
 }
 
 /// Runs a member for ever: it joins, commits, exceeds its session timeout, leaves and rejoins.
-pub(crate) async fn member(share: Share) {
+pub(crate) async fn member(context: MemberContext) {
     let mut member = Membership::default();
     loop {
-        let connection = share.client.connect().await;
-        while round(&share, &connection, &mut member).await.is_some() {
-            share.client.pause(0, 20).await;
+        let connection = context.client.connect().await;
+        while run_generation(&context, &connection, &mut member)
+            .await
+            .is_some()
+        {
+            context.client.pause(0, 20).await;
         }
-        share.client.pause(1, 20).await;
+        context.client.pause(1, 20).await;
     }
 }
 
 /// Takes part in one generation; `None` when the client must reconnect.
-async fn round(share: &Share, connection: &Connection, member: &mut Membership) -> Option<()> {
-    let Share {
+async fn run_generation(
+    context: &MemberContext,
+    connection: &Connection,
+    member: &mut Membership,
+) -> Option<()> {
+    let MemberContext {
         client,
         ledger,
         group,
         ..
-    } = share;
+    } = context;
     let joined = join(client, connection, group, member).await?;
     let Some(joined) = joined else {
         return Some(());
@@ -587,31 +627,34 @@ async fn round(share: &Share, connection: &Connection, member: &mut Membership) 
         return Some(());
     };
     ledger.assigned(client, group, member, &partitions);
-    let of = (server, member.generation);
-    for partition in partitions.iter().filter(|n| **n < share.on.partitions) {
-        let key = (group.to_owned(), share.on.name.clone(), *partition);
-        let looked = look(client, ledger, connection, &key).await?;
-        ledger.begins(client, &key, of, &looked);
+    let generation = (server, member.generation);
+    for partition in partitions
+        .iter()
+        .filter(|n| **n < context.target.partitions)
+    {
+        let key = (group.to_owned(), context.target.name.clone(), *partition);
+        let fetched = fetch_offset(client, ledger, connection, &key).await?;
+        ledger.record_start(client, &key, generation, &fetched);
     }
     for _ in 0..=client.world.below(20) {
         client.pause(5, 60).await;
-        let of_topic = partitions.iter().find(|n| **n < share.on.partitions);
+        let of_topic = partitions.iter().find(|n| **n < context.target.partitions);
         if let Some(partition) = of_topic
             && client.world.chance(50)
-            && !member.is_behind(of)
+            && !member.has_commit_in_flight(generation)
         {
-            let key = (group.to_owned(), share.on.name.clone(), *partition);
+            let key = (group.to_owned(), context.target.name.clone(), *partition);
             if client.world.chance(50) {
                 commit(client, ledger, connection, &key, member).await?;
             } else {
-                commit_behind(share, connection, &key, member).await?;
-                if !client.net.is_calm() && client.world.chance(30) {
+                commit_async(context, connection, &key, member).await?;
+                if !client.net.faults_stopped() && client.world.chance(30) {
                     // Reconnect while the commit is in flight.
                     return None;
                 }
             }
         }
-        if !client.net.is_calm() && client.world.chance(3) {
+        if !client.net.faults_stopped() && client.world.chance(3) {
             // May exceed the session timeout.
             client.pause(300, 900).await;
         }
@@ -620,46 +663,46 @@ async fn round(share: &Share, connection: &Connection, member: &mut Membership) 
             .with_generation_id(member.generation)
             .with_member_id(member.id.clone());
         let request = ApiRequest::Heartbeat(Box::new(request));
-        let ApiResponse::Heartbeat(answer) = client.ask(connection, request, 4).await? else {
+        let ApiResponse::Heartbeat(response) = client.call(connection, request, 4).await? else {
             client.history.violation("another answer to Heartbeat");
             return None;
         };
-        match answer.error_code {
-            0 => ledger.heartbeat(share.number),
+        match response.error_code {
+            0 => ledger.heartbeat(context.number),
             REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => return Some(()),
             UNKNOWN_MEMBER_ID => {
                 member.forget();
                 return Some(());
             }
-            code if AGAIN.contains(&code) => return None,
+            code if RETRIABLE.contains(&code) => return None,
             code => {
-                let what = format!("Heartbeat was answered with {code}");
-                client.history.violation(&what);
+                let message = format!("Heartbeat was answered with {code}");
+                client.history.violation(&message);
                 return None;
             }
         }
     }
-    if !client.net.is_calm() && client.world.chance(30) {
+    if !client.net.faults_stopped() && client.world.chance(30) {
         leave(client, connection, group, member).await?;
     }
     Some(())
 }
 
 /// Commits asynchronously: another task waits for the response.
-async fn commit_behind(
-    share: &Share,
+async fn commit_async(
+    context: &MemberContext,
     connection: &Connection,
     key: &Key,
     member: &mut Membership,
 ) -> Option<()> {
-    let (client, ledger) = (share.client.clone(), share.ledger.clone());
+    let (client, ledger) = (context.client.clone(), context.ledger.clone());
     let sent = send_commit(&ledger, connection, key, member).await?;
-    let heard = Arc::<AtomicBool>::default();
-    member.behind = Some((sent.of, heard.clone()));
+    let done = Arc::<AtomicBool>::default();
+    member.async_commit = Some((sent.of, done.clone()));
     let runtime = client.env.runtime.clone();
     let task = async move {
-        heard_commit(&client, &ledger, sent).await;
-        heard.store(true, Ordering::Relaxed);
+        await_commit(&client, &ledger, sent).await;
+        done.store(true, Ordering::Relaxed);
     };
     drop(runtime.spawn("commit", Box::pin(task)));
     Some(())
@@ -683,18 +726,18 @@ async fn join(
         .with_protocol_type(text("consumer"))
         .with_protocols(vec![protocol]);
     let request = ApiRequest::JoinGroup(Box::new(request));
-    let ApiResponse::JoinGroup(answer) = client.ask(connection, request, 9).await? else {
+    let ApiResponse::JoinGroup(response) = client.call(connection, request, 9).await? else {
         client.history.violation("another answer to JoinGroup");
         return None;
     };
-    match answer.error_code {
+    match response.error_code {
         0 => {
-            member.id = answer.member_id.clone();
-            member.generation = answer.generation_id;
-            Some(Some(*answer))
+            member.id = response.member_id.clone();
+            member.generation = response.generation_id;
+            Some(Some(*response))
         }
         MEMBER_ID_REQUIRED => {
-            member.id = answer.member_id.clone();
+            member.id = response.member_id.clone();
             Some(None)
         }
         UNKNOWN_MEMBER_ID => {
@@ -702,10 +745,10 @@ async fn join(
             Some(None)
         }
         REBALANCE_IN_PROGRESS => Some(None),
-        code if AGAIN.contains(&code) => None,
+        code if RETRIABLE.contains(&code) => None,
         code => {
-            let what = format!("JoinGroup was answered with {code}");
-            client.history.violation(&what);
+            let message = format!("JoinGroup was answered with {code}");
+            client.history.violation(&message);
             None
         }
     }
@@ -722,8 +765,8 @@ async fn sync(
     let members = &joined.members;
     let assignments = members.iter().enumerate().map(|(index, to)| {
         let mut theirs = BytesMut::new();
-        let numbers =
-            (0..SHARED).filter(|n| usize::try_from(*n).unwrap_or(0) % members.len() == index);
+        let numbers = (0..SHARED_PARTITIONS)
+            .filter(|n| usize::try_from(*n).unwrap_or(0) % members.len() == index);
         numbers.for_each(|n| theirs.put_i32(n));
         SyncGroupRequestAssignment::default()
             .with_member_id(to.member_id.clone())
@@ -737,13 +780,13 @@ async fn sync(
         .with_protocol_name(Some(text("shares")))
         .with_assignments(assignments.collect());
     let request = ApiRequest::SyncGroup(Box::new(request));
-    let ApiResponse::SyncGroup(answer) = client.ask(connection, request, 5).await? else {
+    let ApiResponse::SyncGroup(response) = client.call(connection, request, 5).await? else {
         client.history.violation("another answer to SyncGroup");
         return None;
     };
-    match answer.error_code {
+    match response.error_code {
         0 => {
-            let numbers = answer.assignment.chunks_exact(4);
+            let numbers = response.assignment.chunks_exact(4);
             let numbers = numbers.filter_map(|n| Some(i32::from_be_bytes(*n.first_chunk()?)));
             Some(Some(numbers.collect()))
         }
@@ -752,10 +795,10 @@ async fn sync(
             member.forget();
             Some(None)
         }
-        code if AGAIN.contains(&code) => None,
+        code if RETRIABLE.contains(&code) => None,
         code => {
-            let what = format!("SyncGroup was answered with {code}");
-            client.history.violation(&what);
+            let message = format!("SyncGroup was answered with {code}");
+            client.history.violation(&message);
             None
         }
     }
@@ -772,7 +815,7 @@ async fn leave(
         .with_group_id(group_id(group))
         .with_members(vec![gone]);
     let request = ApiRequest::LeaveGroup(Box::new(request));
-    client.ask(connection, request, 5).await?;
+    client.call(connection, request, 5).await?;
     member.forget();
     client.pause(0, 200).await;
     Some(())
@@ -784,7 +827,10 @@ pub(crate) async fn check(client: &Client, ledger: &Ledger) -> Result<(), String
     let connection = client.connect().await;
     for key in keys {
         let mut tries = 0;
-        while look(client, ledger, &connection, &key).await.is_none() {
+        while fetch_offset(client, ledger, &connection, &key)
+            .await
+            .is_none()
+        {
             if client.history.failed() {
                 return Ok(());
             }

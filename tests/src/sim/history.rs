@@ -14,7 +14,7 @@ use super::owners::Owners;
 use super::plan::{Mode, Plan};
 
 /// A partition: topic id and number.
-pub(crate) type Place = (Uuid, i32);
+pub(crate) type TopicPartition = (Uuid, i32);
 
 /// Distinct record keys per partition.
 const KEYS: u64 = 7;
@@ -27,7 +27,7 @@ pub(crate) struct RecordId {
     /// Session of a producer; unique in the run.
     pub(crate) session: u32,
     /// The partition that it was sent to.
-    pub(crate) place: Place,
+    pub(crate) tp: TopicPartition,
     pub(crate) sequence: i32,
 }
 
@@ -36,8 +36,8 @@ impl RecordId {
     pub(crate) fn payload(self, filler: usize) -> Bytes {
         let mut bytes = BytesMut::with_capacity(28 + filler);
         bytes.put_u32(self.session);
-        bytes.put_slice(self.place.0.as_bytes());
-        bytes.put_i32(self.place.1);
+        bytes.put_slice(self.tp.0.as_bytes());
+        bytes.put_i32(self.tp.1);
         bytes.put_i32(self.sequence);
         bytes.put_bytes(0x2e, filler);
         bytes.freeze()
@@ -57,7 +57,7 @@ impl RecordId {
         let sequence = rest.first_chunk::<4>()?;
         Some(Self {
             session: u32::from_be_bytes(*session),
-            place: (Uuid::from_bytes(*topic), i32::from_be_bytes(*partition)),
+            tp: (Uuid::from_bytes(*topic), i32::from_be_bytes(*partition)),
             sequence: i32::from_be_bytes(*sequence),
         })
     }
@@ -91,7 +91,7 @@ pub(crate) struct Ack {
 
 /// What is known of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TopicFate {
+pub(crate) struct TopicState {
     pub(crate) name: String,
     /// The partition count that it was created with.
     pub(crate) partitions: usize,
@@ -107,9 +107,9 @@ struct Ownership {
     /// Instance number on the volume, once up.
     instance: Option<u64>,
     /// Log end offsets at startup.
-    ends: BTreeMap<Place, i64>,
+    ends: BTreeMap<TopicPartition, i64>,
     /// Shard of each partition.
-    shards: BTreeMap<Place, u32>,
+    shards: BTreeMap<TopicPartition, u32>,
     /// Reads of a shard's claim: shard, event, and the instance found in it.
     checks: Vec<(u32, u64, u64)>,
     /// First submission of each batch here.
@@ -127,11 +127,11 @@ struct Inner {
     acked: BTreeMap<BatchId, Ack>,
     /// Acknowledged, and then the power was cut under `flush.policy=os`.
     forgotten: BTreeMap<BatchId, Ack>,
-    seen: BTreeMap<Place, BTreeMap<i64, RecordId>>,
-    shown_end: BTreeMap<Place, i64>,
+    seen: BTreeMap<TopicPartition, BTreeMap<i64, RecordId>>,
+    high_watermarks: BTreeMap<TopicPartition, i64>,
     /// Batches rejected as out of order although all earlier ones were acknowledged.
-    refused: Vec<BatchId>,
-    topics: BTreeMap<Uuid, TopicFate>,
+    rejected: Vec<BatchId>,
+    topics: BTreeMap<Uuid, TopicState>,
     owners: BTreeMap<u64, Ownership>,
     /// Claims of shards: shard, event, server.
     claims: Vec<(u32, u64, u64)>,
@@ -150,9 +150,9 @@ pub(crate) struct History {
     /// Whether an acknowledgement survives a power cut (`flush.policy=fsync`).
     durable: bool,
     /// Whether the store checks the shard's claim on the volume after each sync.
-    claimed: bool,
+    checks_claims: bool,
     /// Whether retention deletes records.
-    trims: bool,
+    has_retention: bool,
     /// Whether topics are compacted.
     compacts: bool,
 }
@@ -164,8 +164,8 @@ impl History {
             world,
             inner: Mutex::default(),
             durable: !plan.os_flush,
-            claimed: plan.mode == Mode::Journal,
-            trims: plan.retention.is_some(),
+            checks_claims: plan.mode == Mode::Journal,
+            has_retention: plan.retention.is_some(),
             compacts: plan.compaction.is_some(),
         }
     }
@@ -209,7 +209,7 @@ impl History {
     }
 
     /// Records that a client made progress.
-    pub(crate) fn moved(&self) {
+    pub(crate) fn record_progress(&self) {
         self.inner.lock().progress += 1;
     }
 
@@ -252,9 +252,9 @@ impl History {
             ));
         }
         for (record, offset) in batch.records().zip(ack.offset..) {
-            self.seen(batch.first.place, offset, record);
+            self.seen(batch.first.tp, offset, record);
         }
-        if self.claimed {
+        if self.checks_claims {
             self.check_claim_order(batch, ack);
         }
     }
@@ -267,11 +267,11 @@ impl History {
             let Some(owner) = inner.owners.get(&ack.server) else {
                 return;
             };
-            let place = batch.first.place;
-            let (Some(shard), Some(instance)) = (owner.shards.get(&place), owner.instance) else {
+            let tp = batch.first.tp;
+            let (Some(shard), Some(instance)) = (owner.shards.get(&tp), owner.instance) else {
                 return;
             };
-            if owner.ends.get(&place).is_some_and(|end| ack.offset < *end) {
+            if owner.ends.get(&tp).is_some_and(|end| ack.offset < *end) {
                 return;
             }
             let Some(submitted) = owner.submitted.get(&batch) else {
@@ -340,91 +340,91 @@ impl History {
         &self,
         server: u64,
         instance: u64,
-        logs: impl IntoIterator<Item = (Place, u32, i64)>,
+        logs: impl IntoIterator<Item = (TopicPartition, u32, i64)>,
     ) {
         let mut inner = self.inner.lock();
         let owner = inner.owners.entry(server).or_default();
         owner.instance = Some(instance);
-        for (place, shard, end) in logs {
-            owner.ends.insert(place, end);
-            owner.shards.insert(place, shard);
+        for (tp, shard, end) in logs {
+            owner.ends.insert(tp, end);
+            owner.shards.insert(tp, shard);
         }
     }
 
     /// A batch was rejected as out of order although all earlier ones were acknowledged.
-    pub(crate) fn refused(&self, batch: BatchId) {
+    pub(crate) fn rejected(&self, batch: BatchId) {
         let mut inner = self.inner.lock();
         inner.progress += 1;
-        inner.refused.push(batch);
+        inner.rejected.push(batch);
     }
 
     /// A record was acknowledged or fetched at an offset.
-    pub(crate) fn seen(&self, place: Place, offset: i64, record: RecordId) {
+    pub(crate) fn seen(&self, tp: TopicPartition, offset: i64, record: RecordId) {
         let other = {
             let mut inner = self.inner.lock();
-            let held = inner.seen.entry(place).or_default();
+            let held = inner.seen.entry(tp).or_default();
             let held = *held.entry(offset).or_insert(record);
             (held != record).then_some(held)
         };
         if let Some(other) = other {
             self.violation(&format!(
-                "offset {offset} of {place:?} held {other:?} and now {record:?}"
+                "offset {offset} of {tp:?} held {other:?} and now {record:?}"
             ));
         }
-        if record.place != place {
-            self.violation(&format!("{record:?} lies in {place:?}"));
+        if record.tp != tp {
+            self.violation(&format!("{record:?} lies in {tp:?}"));
         }
     }
 
     /// Records a high watermark that was returned to a consumer.
-    pub(crate) fn shown(&self, place: Place, end: i64) {
+    pub(crate) fn record_high_watermark(&self, tp: TopicPartition, end: i64) {
         let mut inner = self.inner.lock();
-        let shown = inner.shown_end.entry(place).or_default();
+        let shown = inner.high_watermarks.entry(tp).or_default();
         *shown = end.max(*shown);
     }
 
     /// A topic was acknowledged as created, or seen.
     pub(crate) fn topic(&self, id: Uuid, name: &str, partitions: usize) {
-        let gone = {
+        let mismatch = {
             let mut inner = self.inner.lock();
-            let fate = inner.topics.entry(id).or_insert_with(|| TopicFate {
+            let state = inner.topics.entry(id).or_insert_with(|| TopicState {
                 name: name.to_owned(),
                 partitions,
                 delete_sent: false,
                 deleted: false,
             });
-            (fate.name != name || fate.partitions != partitions).then(|| fate.clone())
+            (state.name != name || state.partitions != partitions).then(|| state.clone())
         };
-        if let Some(fate) = gone {
+        if let Some(state) = mismatch {
             self.violation(&format!(
-                "topic {id} is {fate:?} and now {name} with {partitions} partitions"
+                "topic {id} is {state:?} and now {name} with {partitions} partitions"
             ));
         }
     }
 
     /// A deletion is about to be sent.
     pub(crate) fn deleting(&self, id: Uuid) {
-        if let Some(fate) = self.inner.lock().topics.get_mut(&id) {
-            fate.delete_sent = true;
+        if let Some(state) = self.inner.lock().topics.get_mut(&id) {
+            state.delete_sent = true;
         }
     }
 
     /// A deletion succeeded.
     pub(crate) fn deleted(&self, id: Uuid) {
         let mut inner = self.inner.lock();
-        if let Some(fate) = inner.topics.get_mut(&id) {
-            fate.deleted = true;
+        if let Some(state) = inner.topics.get_mut(&id) {
+            state.deleted = true;
         }
     }
 
     /// Whether a deletion of the topic was sent.
     pub(crate) fn may_be_deleted(&self, id: Uuid) -> bool {
         let inner = self.inner.lock();
-        inner.topics.get(&id).is_some_and(|fate| fate.delete_sent)
+        inner.topics.get(&id).is_some_and(|state| state.delete_sent)
     }
 
     /// Topics that were seen or acknowledged.
-    pub(crate) fn topics(&self) -> BTreeMap<Uuid, TopicFate> {
+    pub(crate) fn topics(&self) -> BTreeMap<Uuid, TopicState> {
         self.inner.lock().topics.clone()
     }
 
@@ -439,24 +439,24 @@ impl History {
     }
 
     /// Batches rejected as out of order although all earlier ones were acknowledged.
-    pub(crate) fn refusals(&self) -> Vec<BatchId> {
-        self.inner.lock().refused.clone()
+    pub(crate) fn rejections(&self) -> Vec<BatchId> {
+        self.inner.lock().rejected.clone()
     }
 
     /// The records seen in a partition, and the highest high watermark returned for it.
-    pub(crate) fn known(&self, place: Place) -> (BTreeMap<i64, RecordId>, i64) {
+    pub(crate) fn known(&self, tp: TopicPartition) -> (BTreeMap<i64, RecordId>, i64) {
         let inner = self.inner.lock();
-        let seen = inner.seen.get(&place).cloned().unwrap_or_default();
-        (seen, inner.shown_end.get(&place).copied().unwrap_or(0))
+        let seen = inner.seen.get(&tp).cloned().unwrap_or_default();
+        (seen, inner.high_watermarks.get(&tp).copied().unwrap_or(0))
     }
 
     /// Partitions for which a record or a high watermark was seen.
-    pub(crate) fn places(&self) -> BTreeSet<Place> {
+    pub(crate) fn partitions(&self) -> BTreeSet<TopicPartition> {
         let inner = self.inner.lock();
         inner
             .seen
             .keys()
-            .chain(inner.shown_end.keys())
+            .chain(inner.high_watermarks.keys())
             .copied()
             .collect()
     }
@@ -485,17 +485,17 @@ impl History {
     }
 
     /// Whether retention may have advanced a log start offset.
-    pub(crate) fn trims(&self) -> bool {
-        self.trims
+    pub(crate) fn has_retention(&self) -> bool {
+        self.has_retention
     }
 
     /// After a power cut under `flush.policy=os`, no earlier acknowledgement or read is binding.
-    pub(crate) fn forget_promises(&self) {
+    pub(crate) fn forget_acks(&self) {
         let mut inner = self.inner.lock();
         let acked = std::mem::take(&mut inner.acked);
         inner.forgotten.extend(acked);
         inner.seen.clear();
-        inner.shown_end.clear();
-        inner.refused.clear();
+        inner.high_watermarks.clear();
+        inner.rejected.clear();
     }
 }

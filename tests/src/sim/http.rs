@@ -12,12 +12,12 @@ use store_adapter::runtime::Env;
 use tower::ServiceExt;
 
 /// Maximum size of a response body, in bytes.
-const ANSWER_MAX: usize = 1 << 20;
+const RESPONSE_MAX: usize = 1 << 20;
 
 /// Health is not simulated.
-struct Untold;
+struct StubViews;
 
-impl Views for Untold {
+impl Views for StubViews {
     fn live(&self) -> Result<(), String> {
         Ok(())
     }
@@ -34,7 +34,7 @@ impl Views for Untold {
 /// The admin router of an instance.
 pub(crate) fn router(env: &Env, running: &Running) -> Router {
     admin_api::router(Parts {
-        views: Arc::new(Untold),
+        views: Arc::new(StubViews),
         txns: running.txn_views(env),
         token: None,
         faults: false,
@@ -50,7 +50,7 @@ pub(crate) async fn get(router: Router, path: &str) -> (u16, Value) {
     };
     let Ok(response) = response;
     let status = response.status().as_u16();
-    let body = to_bytes(response.into_body(), ANSWER_MAX).await;
+    let body = to_bytes(response.into_body(), RESPONSE_MAX).await;
     let body = body.map(|bytes| serde_json::from_slice(&bytes).unwrap_or(Value::Null));
     (status, body.unwrap_or(Value::Null))
 }

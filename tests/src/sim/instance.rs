@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use coordinator::service::cluster::{Membership, Secret};
-use gateway::boot::{BootConfig, Outside, Running, Sharing};
+use gateway::boot::{BootConfig, BootDeps, Running, Sharing};
 use parking_lot::Mutex;
 use store_adapter::ids::BrokerId;
 use store_adapter::journal::{
@@ -70,7 +70,7 @@ pub(crate) struct Instance {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     /// The one broker, which owns everything.
-    Lone,
+    Standalone,
     /// One of two, which owns what the assignment gives it.
     Member(BrokerId),
     /// One of three, which elect their controller.
@@ -80,7 +80,7 @@ pub(crate) enum Role {
 impl Role {
     fn broker(self) -> BrokerId {
         match self {
-            Self::Lone => BrokerId(0),
+            Self::Standalone => BrokerId(0),
             Self::Member(broker) | Self::Peer(broker) => broker,
         }
     }
@@ -149,7 +149,7 @@ impl Cluster {
         if self.plan.stale {
             volume = Arc::new(NfsVolume::new(volume));
         }
-        let outside = Outside {
+        let outside = BootDeps {
             volume: volume.clone(),
             host: Arc::new(host(number, role)),
             identity: self.identity.clone(),
@@ -163,7 +163,7 @@ impl Cluster {
         };
         let store = self.store(&env, volume, &disk, role);
         let mut config = config(&self.plan, role);
-        if let Some(rules) = self.plan.retention.filter(|_| !self.net.is_calm()) {
+        if let Some(rules) = self.plan.retention.filter(|_| !self.net.faults_stopped()) {
             config.broker.topic_defaults.retention = rules;
             let interval = Duration::from_millis(self.plan.retain_ms);
             config.broker.retention_initial_delay = interval;
@@ -173,7 +173,7 @@ impl Cluster {
             let topics = &mut config.broker.topic_defaults;
             (topics.compact, topics.compaction) = (true, rules);
             topics.delete = self.plan.retention.is_some();
-            config.broker.cleaner.enable = !self.net.is_calm();
+            config.broker.cleaner.enable = !self.net.faults_stopped();
             config.broker.cleaner.backoff = Duration::from_millis(self.plan.clean_ms);
         }
         let boot = Running::join(
@@ -201,7 +201,7 @@ impl Cluster {
 
     fn sharing(&self, role: Role) -> Option<Sharing> {
         let (heartbeat_ms, timeout_ms) = match role {
-            Role::Lone => (1_000, 2_000),
+            Role::Standalone => (1_000, 2_000),
             Role::Member(_) => return None,
             // Shorter than the clients' request timeout, so they get responses from a resumed
             // broker.
@@ -243,7 +243,7 @@ impl Cluster {
                     ..JournalConfig::default()
                 };
                 let index = match role {
-                    Role::Lone => self.local_index(),
+                    Role::Standalone => self.local_index(),
                     // A shard that moves away and back finds no local index.
                     Role::Member(_) | Role::Peer(_) => Arc::default(),
                 };
@@ -264,7 +264,7 @@ impl Cluster {
             1 => copy_index(&older, |_| {}),
             2 => {
                 let at = self.world.below(64);
-                copy_index(&last, |bytes| damage(bytes, at))
+                copy_index(&last, |bytes| corrupt(bytes, at))
             }
             _ => last.clone(),
         };
@@ -284,10 +284,12 @@ impl Cluster {
         for topic in running.broker.topics() {
             for (index, partition) in (0_u32..).zip(&topic.partitions) {
                 let shard = view.topics.by_id(topic.id).and_then(|t| t.shard(index));
-                let closed = partition.unavailable().or_else(|| partition.elsewhere());
+                let closed = partition
+                    .unavailable()
+                    .or_else(|| partition.not_leader_error());
                 if let (None, Some(shard)) = (closed, shard) {
-                    let place = (topic.id, i32::try_from(index).unwrap_or(i32::MAX));
-                    logs.push((place, shard.0, partition.visible().high_watermark));
+                    let tp = (topic.id, i32::try_from(index).unwrap_or(i32::MAX));
+                    logs.push((tp, shard.0, partition.visible().high_watermark));
                 }
             }
         }
@@ -330,7 +332,7 @@ impl Cluster {
         self.world.note("power cut");
         self.volume.power_cut(self.world.below(u64::MAX));
         if self.plan.os_flush {
-            self.history.forget_promises();
+            self.history.forget_acks();
         }
     }
 
@@ -363,7 +365,7 @@ fn copy_index(from: &MemoryIndex, change: impl Fn(&mut Vec<u8>)) -> Arc<MemoryIn
     Arc::new(copy)
 }
 
-fn damage(bytes: &mut [u8], at: u64) {
+fn corrupt(bytes: &mut [u8], at: u64) {
     let at = usize::try_from(at).unwrap_or(0);
     if let Some(byte) = bytes.get_mut(at) {
         *byte ^= 0x10;
@@ -374,7 +376,7 @@ fn host(number: u64, role: Role) -> FixedHost {
     FixedHost {
         name: match role {
             Role::Peer(broker) => broker.name(),
-            Role::Lone | Role::Member(_) => "simulated".to_owned(),
+            Role::Standalone | Role::Member(_) => "simulated".to_owned(),
         },
         boot_id: "simulated-boot".to_owned(),
         pid: u32::try_from(number).unwrap_or(u32::MAX),
@@ -386,7 +388,7 @@ fn host(number: u64, role: Role) -> FixedHost {
 fn config(plan: &Plan, role: Role) -> BootConfig {
     let mut config = lone::config();
     config.broker_id = role.broker();
-    if role != Role::Lone {
+    if role != Role::Standalone {
         config.assigned = matches!(role, Role::Member(_));
         let reap_ms = if config.assigned { 1_000 } else { 100 };
         config.broker.txn_reap_interval = Duration::from_millis(reap_ms);

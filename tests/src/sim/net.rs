@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::Router;
 use gateway::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
 use gateway::broker::Broker;
-use gateway::order::{self, Line, Settled};
+use gateway::order::{self, Pipeline, Settled};
 use gateway::turns::Turns;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -19,15 +19,15 @@ use store_adapter::runtime::Env;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::clients::PATIENCE;
+use super::clients::REQUEST_TIMEOUT;
 use super::executor::World;
-use super::history::{BatchId, History, Place};
+use super::history::{BatchId, History, TopicPartition};
 use super::http;
 
 /// Requests that a connection holds before its client waits.
 const REQUESTS_MAX: usize = 64;
 /// Maximum pending responses per connection.
-const ANSWERS_MAX: usize = 16;
+const RESPONSES_MAX: usize = 16;
 
 /// Fault rates of the network.
 #[derive(Debug, Clone, Copy, Default)]
@@ -35,7 +35,7 @@ pub(crate) struct NetRates {
     /// Requests lost with their connection, per thousand.
     pub(crate) lose_request: u64,
     /// Responses lost with their connection, per thousand.
-    pub(crate) lose_answer: u64,
+    pub(crate) lose_response: u64,
     /// Maximum delay of a request or response, in microseconds.
     pub(crate) delay_us: u64,
 }
@@ -54,8 +54,8 @@ pub(crate) struct Server {
 
 /// A partition, group or transactional ID, which one instance owns at a time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Duty {
-    Partition(Place),
+pub(crate) enum Resource {
+    Partition(TopicPartition),
     Group(String),
     Txn(String),
 }
@@ -66,14 +66,14 @@ struct Servers {
     /// The running instances, when there are several brokers.
     members: Vec<Server>,
     /// The latest owner of each resource; `None` while it is being moved.
-    duties: BTreeMap<Duty, Option<u64>>,
+    owners: BTreeMap<Resource, Option<u64>>,
     /// With three brokers, a resource belongs to the instance that has claimed its area.
-    areas: BTreeMap<Duty, String>,
+    areas: BTreeMap<Resource, String>,
     /// The newest instance.
     current: Option<Server>,
     /// An older instance that is still alive.
     older: Option<Server>,
-    calm: bool,
+    faults_stopped: bool,
 }
 
 /// The network.
@@ -96,7 +96,7 @@ struct Sent {
     request: ApiRequest,
     version: i16,
     batches: Vec<BatchId>,
-    answer: oneshot::Sender<ApiResponse>,
+    reply: oneshot::Sender<ApiResponse>,
 }
 
 /// A client's end of a connection.
@@ -118,12 +118,12 @@ impl Connection {
         version: i16,
         batches: Vec<BatchId>,
     ) -> Result<oneshot::Receiver<ApiResponse>, Broken> {
-        let (answer, wait) = oneshot::channel();
+        let (reply, wait) = oneshot::channel();
         let sent = Sent {
             request,
             version,
             batches,
-            answer,
+            reply,
         };
         self.requests.send(sent).await.map_err(|_| Broken)?;
         Ok(wait)
@@ -174,7 +174,7 @@ impl Network {
     }
 
     /// Sets the area of each resource, so that ownership follows the claims on the volume.
-    pub(crate) fn follow_claims(&self, areas: BTreeMap<Duty, String>) {
+    pub(crate) fn follow_claims(&self, areas: BTreeMap<Resource, String>) {
         self.servers.lock().areas = areas;
     }
 
@@ -184,19 +184,20 @@ impl Network {
     }
 
     /// Sets the owner of a resource; `None` while it is being moved.
-    pub(crate) fn takes(&self, duty: Duty, server: Option<u64>) {
-        self.servers.lock().duties.insert(duty, server);
+    pub(crate) fn set_owner(&self, resource: Resource, server: Option<u64>) {
+        self.servers.lock().owners.insert(resource, server);
     }
 
     /// Whether this instance's responses about a resource must be current.
-    pub(crate) fn answers_for(&self, server: u64, duty: &Duty) -> bool {
+    pub(crate) fn is_owner(&self, server: u64, resource: &Resource) -> bool {
         let servers = self.servers.lock();
-        if let Some(area) = servers.areas.get(duty) {
-            return matches!(duty, Duty::Group(_)) || self.history.owner(area) == Some(server);
+        if let Some(area) = servers.areas.get(resource) {
+            return matches!(resource, Resource::Group(_))
+                || self.history.owner(area) == Some(server);
         }
         match servers
-            .duties
-            .get(duty)
+            .owners
+            .get(resource)
             .filter(|_| !servers.members.is_empty())
         {
             Some(newest) => *newest == Some(server),
@@ -205,15 +206,15 @@ impl Network {
     }
 
     /// The instance that currently owns a resource.
-    pub(crate) fn holder(&self, duty: &Duty) -> Option<u64> {
+    pub(crate) fn owner(&self, resource: &Resource) -> Option<u64> {
         let servers = self.servers.lock();
-        if let Some(area) = servers.areas.get(duty) {
+        if let Some(area) = servers.areas.get(resource) {
             return self.history.owner(area);
         }
         if servers.members.is_empty() {
             return servers.current.as_ref().map(|server| server.number);
         }
-        servers.duties.get(duty).copied().flatten()
+        servers.owners.get(resource).copied().flatten()
     }
 
     /// Sends a GET to an instance's admin API, and returns the status and body. `None` if the
@@ -224,17 +225,17 @@ impl Network {
             let mut all = servers.members.iter().chain(&servers.current);
             all.find(|server| server.number == number).cloned()?
         };
-        let (answer, wait) = oneshot::channel();
+        let (reply, wait) = oneshot::channel();
         let path = path.to_owned();
         let task = async move {
             // The caller may have timed out.
-            drop(answer.send(http::get(server.admin, &path).await));
+            drop(reply.send(http::get(server.admin, &path).await));
         };
         drop(server.env.runtime.spawn("http", Box::pin(task)));
         tokio::select! {
             biased;
-            answer = wait => answer.ok(),
-            () = env.clock.sleep(PATIENCE) => None,
+            response = wait => response.ok(),
+            () = env.clock.sleep(REQUEST_TIMEOUT) => None,
         }
     }
 
@@ -244,17 +245,17 @@ impl Network {
     }
 
     /// Stops losing requests and responses.
-    pub(crate) fn calm(&self) {
-        self.servers.lock().calm = true;
+    pub(crate) fn stop_faults(&self) {
+        self.servers.lock().faults_stopped = true;
     }
 
     /// Whether fault injection has ended.
-    pub(crate) fn is_calm(&self) -> bool {
-        self.servers.lock().calm
+    pub(crate) fn faults_stopped(&self) -> bool {
+        self.servers.lock().faults_stopped
     }
 
-    pub(super) fn unlucky(&self, rate: u64) -> bool {
-        !self.servers.lock().calm && self.world.below(1000) < rate
+    pub(super) fn should_fail(&self, rate: u64) -> bool {
+        !self.servers.lock().faults_stopped && self.world.below(1000) < rate
     }
 
     pub(super) async fn delay(&self, env: &Env) {
@@ -265,11 +266,11 @@ impl Network {
         }
     }
 
-    /// Connects to an instance, if any is reachable. Avoids `left` if there is another.
+    /// Connects to an instance, if any is reachable. Avoids `avoid` if there is another.
     pub(crate) async fn connect(
         self: &Arc<Self>,
         env: &Env,
-        left: Option<u64>,
+        avoid: Option<u64>,
     ) -> Option<Connection> {
         let us = 50 + self.world.below(self.rates.delay_us + 1);
         env.clock.sleep(Duration::from_micros(us)).await;
@@ -278,7 +279,7 @@ impl Network {
             let (current, older) = (servers.current.clone(), servers.older.clone());
             let mut members: Vec<&Server> = servers.members.iter().collect();
             if members.len() > 1 {
-                members.retain(|server| Some(server.number) != left);
+                members.retain(|server| Some(server.number) != avoid);
             }
             let member = self.world.index(members.len());
             match older {
@@ -289,10 +290,10 @@ impl Network {
         }?;
         let id = self.connections.fetch_add(1, Ordering::Relaxed);
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
-        let (staged, answers) = mpsc::channel(ANSWERS_MAX);
-        let (line, settled) = Line::new();
+        let (staged, responses) = mpsc::channel(RESPONSES_MAX);
+        let (line, settled) = Pipeline::new();
         let (net, env, number) = (self.clone(), server.env.clone(), server.number);
-        let writer = Box::pin(write(net, env, answers, settled));
+        let writer = Box::pin(write(net, env, responses, settled));
         drop(server.env.runtime.spawn("writer", writer));
         let runtime = server.env.runtime.clone();
         let reader = Box::pin(read(self.clone(), server, id, queue, (staged, line)));
@@ -305,7 +306,7 @@ impl Network {
 }
 
 /// A response that may not be ready yet, and the channel to its client.
-type Answer = (Staged<ApiResponse>, oneshot::Sender<ApiResponse>);
+type PendingResponse = (Staged<ApiResponse>, oneshot::Sender<ApiResponse>);
 
 /// Starts a connection's requests in order.
 async fn read(
@@ -313,7 +314,7 @@ async fn read(
     server: Server,
     id: u64,
     mut requests: mpsc::Receiver<Sent>,
-    (staged, mut line): (mpsc::Sender<Answer>, Line),
+    (staged, mut line): (mpsc::Sender<PendingResponse>, Pipeline),
 ) {
     let connection = Arc::new(ConnectionContext {
         id,
@@ -332,17 +333,17 @@ async fn read(
         };
         let Some(sent) = sent else { return };
         net.delay(&server.env).await;
-        if net.unlucky(net.rates.lose_request) {
+        if net.should_fail(net.rates.lose_request) {
             net.world
                 .note(&format!("connection {id} broke before a request"));
             return;
         }
         let overlaps = order::overlaps(sent.request.key(), sent.version);
-        let in_its_place = async { line.free().await && (overlaps || line.settled().await) };
+        let its_turn = async { line.free().await && (overlaps || line.settled().await) };
         let begins = tokio::select! {
             biased;
             () = server.stop.cancelled() => false,
-            begins = in_its_place => begins,
+            begins = its_turn => begins,
         };
         if !begins {
             return;
@@ -357,21 +358,26 @@ async fn read(
         for batch in &sent.batches {
             net.history.submitted(*batch, server.number);
         }
-        let answer = server.broker.call(&context, sent.request).await;
-        match answer {
+        let response = server.broker.call(&context, sent.request).await;
+        match response {
             Staged::Now(_) => line.add(overlaps, false),
             Staged::Later(_) | Staged::Parked(_) => line.add(overlaps, true),
             Staged::Silent | Staged::Unsaid(_) | Staged::Close(_) => {}
         }
-        if staged.send((answer, sent.answer)).await.is_err() {
+        if staged.send((response, sent.reply)).await.is_err() {
             return;
         }
     }
 }
 
 /// Sends responses in request order. Requests that have started continue after this returns.
-async fn write(net: Arc<Network>, env: Env, mut answers: mpsc::Receiver<Answer>, settled: Settled) {
-    while let Some((staged, answer)) = answers.recv().await {
+async fn write(
+    net: Arc<Network>,
+    env: Env,
+    mut responses: mpsc::Receiver<PendingResponse>,
+    settled: Settled,
+) {
+    while let Some((staged, reply)) = responses.recv().await {
         let response = match staged {
             Staged::Now(response) => response,
             Staged::Later(response) | Staged::Parked(response) => response.await,
@@ -384,11 +390,11 @@ async fn write(net: Arc<Network>, env: Env, mut answers: mpsc::Receiver<Answer>,
         };
         settled.add();
         net.delay(&env).await;
-        if net.unlucky(net.rates.lose_answer) {
+        if net.should_fail(net.rates.lose_response) {
             net.world.note("connection broke before an answer");
             return;
         }
         // The client may have stopped waiting.
-        answer.send(response).unwrap_or_default();
+        reply.send(response).unwrap_or_default();
     }
 }

@@ -31,13 +31,13 @@ impl Owners {
         let inside = inside.and_then(|rest| rest.split('/').next());
         for (area, owner) in &mut self.0 {
             // A shard's takeover runs concurrently with other work, so only its own files count.
-            let its_own = match area.strip_prefix("shard-") {
+            let is_after_takeover = match area.strip_prefix("shard-") {
                 Some(_) => path
                     .strip_prefix("__store/")
                     .is_some_and(|p| p.starts_with(area)),
                 None => inside != Some(area),
             };
-            owner.settled |= owner.server == server && its_own;
+            owner.settled |= owner.server == server && is_after_takeover;
         }
     }
 
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_behind_a_take_over_is_noticed() {
+    fn stale_write_after_takeover_is_detected() {
         let mut owners = Owners::default();
         let controller = |name: &str| format!("{OWNERS}controller/{name}");
         let claim = |owners: &mut Owners, server, ticket: &str| {

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::machine::txn::{AddClass, Added, Client, Named, Session, TxnError, Verified};
-use coordinator::service::txns::{Txns, Undecided};
+use coordinator::machine::txn::{
+    AddClass, Added, Client, RequestedPartition, Session, TxnError, Verified,
+};
+use coordinator::service::txns::{PendingMarkerReport, Txns};
 use gateway::broker::Peers;
 use store_adapter::ids::{BrokerId, ProducerId};
 use store_adapter::runtime::{BoxFuture, Env};
@@ -15,9 +17,9 @@ use tokio::sync::oneshot;
 use super::net::Network;
 
 /// How long a broker waits for another one.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
-type Answer<T> = BoxFuture<'static, Result<T, TxnError>>;
+type ResponseFuture<T> = BoxFuture<'static, Result<T, TxnError>>;
 
 /// One broker's link to the other.
 #[derive(Debug)]
@@ -28,26 +30,26 @@ pub(crate) struct OtherBroker {
 }
 
 impl OtherBroker {
-    fn ask<T: Send + 'static>(
+    fn call<T: Send + 'static>(
         &self,
-        question: impl FnOnce(Txns) -> Answer<T> + Send + 'static,
-    ) -> Answer<T> {
+        request: impl FnOnce(Txns) -> ResponseFuture<T> + Send + 'static,
+    ) -> ResponseFuture<T> {
         let (net, env, own) = (self.net.clone(), self.env.clone(), self.own);
         Box::pin(async move {
-            let unheard = Err(TxnError::CoordinatorNotAvailable);
+            let unavailable = Err(TxnError::CoordinatorNotAvailable);
             let Some(server) = net.other_than(own) else {
-                return unheard;
+                return unavailable;
             };
-            let (reply, answer) = oneshot::channel();
+            let (reply, response) = oneshot::channel();
             let runtime = server.env.runtime.clone();
             let task = async move {
                 net.delay(&server.env).await;
-                if net.unlucky(net.rates.lose_request) {
+                if net.should_fail(net.rates.lose_request) {
                     return;
                 }
-                let outcome = question(server.broker.txns().clone()).await;
+                let outcome = request(server.broker.txns().clone()).await;
                 net.delay(&server.env).await;
-                if !net.unlucky(net.rates.lose_answer) {
+                if !net.should_fail(net.rates.lose_response) {
                     // The caller may have timed out.
                     drop(reply.send(outcome));
                 }
@@ -55,18 +57,23 @@ impl OtherBroker {
             drop(runtime.spawn("peer", Box::pin(task)));
             tokio::select! {
                 biased;
-                answer = answer => answer.unwrap_or(unheard),
-                () = env.clock.sleep(PATIENCE) => unheard,
+                response = response => response.unwrap_or(unavailable),
+                () = env.clock.sleep(TIMEOUT) => unavailable,
             }
         })
     }
 }
 
 impl Peers for OtherBroker {
-    fn verify_partitions(&self, id: &str, session: Session, asked: &[Named]) -> Answer<Verified> {
-        let (id, asked) = (id.to_owned(), asked.to_vec());
-        self.ask(move |txns| {
-            Box::pin(async move { txns.verify_partitions(&id, session, &asked).await })
+    fn verify_partitions(
+        &self,
+        id: &str,
+        session: Session,
+        partitions: &[RequestedPartition],
+    ) -> ResponseFuture<Verified> {
+        let (id, partitions) = (id.to_owned(), partitions.to_vec());
+        self.call(move |txns| {
+            Box::pin(async move { txns.verify_partitions(&id, session, &partitions).await })
         })
     }
 
@@ -74,27 +81,29 @@ impl Peers for OtherBroker {
         &self,
         id: &str,
         session: Session,
-        asked: &[Named],
+        partitions: &[RequestedPartition],
         client: Option<&Client>,
-    ) -> Answer<Added> {
-        let (id, asked, client) = (id.to_owned(), asked.to_vec(), client.cloned());
-        self.ask(move |txns| {
+    ) -> ResponseFuture<Added> {
+        let (id, partitions, client) = (id.to_owned(), partitions.to_vec(), client.cloned());
+        self.call(move |txns| {
             Box::pin(async move {
                 let (class, client) = (AddClass::Implicit, client.as_ref());
-                let added = txns.add_partitions(&id, session, &asked, class, client);
+                let added = txns.add_partitions(&id, session, &partitions, class, client);
                 added.await
             })
         })
     }
 
-    fn verify_group(&self, id: &str, session: Session, group: &str) -> Answer<Option<u64>> {
+    fn verify_group(&self, id: &str, session: Session, group: &str) -> ResponseFuture<Option<u64>> {
         let (id, group) = (id.to_owned(), group.to_owned());
-        self.ask(move |txns| Box::pin(async move { txns.verify_group(&id, session, &group).await }))
+        self.call(move |txns| {
+            Box::pin(async move { txns.verify_group(&id, session, &group).await })
+        })
     }
 
-    fn undecided(&self, producers: &BTreeSet<ProducerId>) -> Answer<Undecided> {
+    fn undecided(&self, producers: &BTreeSet<ProducerId>) -> ResponseFuture<PendingMarkerReport> {
         let producers = producers.clone();
-        self.ask(move |txns| Box::pin(async move { txns.undecided(&producers).await }))
+        self.call(move |txns| Box::pin(async move { txns.undecided(&producers).await }))
     }
 
     fn add_groups(
@@ -103,9 +112,9 @@ impl Peers for OtherBroker {
         session: Session,
         group: &Arc<str>,
         client: Option<&Client>,
-    ) -> Answer<Added> {
+    ) -> ResponseFuture<Added> {
         let (id, group, client) = (id.to_owned(), group.clone(), client.cloned());
-        self.ask(move |txns| {
+        self.call(move |txns| {
             Box::pin(async move {
                 let (class, client) = (AddClass::Implicit, client.as_ref());
                 let added = txns.add_groups(&id, session, &group, class, client);

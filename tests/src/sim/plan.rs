@@ -18,7 +18,7 @@ pub(crate) enum Mode {
 
 /// One action of the director on a single broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Act {
+pub(crate) enum Action {
     /// Lets this many milliseconds pass.
     Work(u64),
     /// Kills the broker before or after a step, and restarts it.
@@ -26,21 +26,21 @@ pub(crate) enum Act {
         /// Steps from now.
         steps: u64,
         /// Kill after the step instead of before it.
-        behind: bool,
+        after_step: bool,
     },
     /// Kill at a step, and cut the power before the next start.
-    Cut {
+    PowerCut {
         /// Steps from now.
         steps: u64,
         /// Kill after the step instead of before it.
-        behind: bool,
+        after_step: bool,
     },
     /// A second instance takes over while the first is paused.
     TakeOver {
         /// Steps until the first is paused.
         steps: u64,
         /// The second instance starts before the first is paused.
-        meanwhile: bool,
+        overlaps: bool,
         /// How long the first stays paused once the second is up, ms.
         hold_ms: u64,
         /// How long the first keeps running after it resumes, ms.
@@ -57,7 +57,7 @@ pub(crate) enum Act {
 
 /// One action of the director on two brokers, numbered 0 and 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PairAct {
+pub(crate) enum PairAction {
     /// Lets this many milliseconds pass.
     Work(u64),
     /// Reassigns some areas to the other broker, which then restarts to take them over.
@@ -73,12 +73,12 @@ pub(crate) enum PairAct {
         /// Steps from now.
         steps: u64,
         /// Kill after the step instead of before it.
-        behind: bool,
+        after_step: bool,
         /// Whether areas are reassigned while the broker is down.
         moving: bool,
     },
     /// A broker is killed at a step, then the other; the power is cut.
-    Cut {
+    PowerCut {
         broker: usize,
         /// Steps from now.
         steps: u64,
@@ -117,7 +117,7 @@ pub(crate) struct Plan {
     /// Clients that continuously create and delete topics.
     pub(crate) churn: u32,
     /// Clients that continuously request producer IDs.
-    pub(crate) ids: u32,
+    pub(crate) id_clients: u32,
     pub(crate) net: NetRates,
     pub(crate) disk: DiskRates,
     /// Listings and failed look-ups may be out of date.
@@ -126,7 +126,7 @@ pub(crate) struct Plan {
     pub(crate) kill_starts: u64,
     /// The power is cut before the last start.
     pub(crate) last_cut: bool,
-    pub(crate) acts: Vec<Act>,
+    pub(crate) actions: Vec<Action>,
     /// Groups without members whose offsets are committed all the time.
     pub(crate) committers: u32,
     /// Members of one group.
@@ -154,7 +154,7 @@ pub(crate) struct Plan {
     /// `log.cleaner.backoff.ms`.
     pub(crate) clean_ms: u64,
     /// The actions for two brokers; empty otherwise.
-    pub(crate) pair: Vec<PairAct>,
+    pub(crate) pair: Vec<PairAction>,
     /// `transaction.poll.interval.ms` of two brokers.
     pub(crate) poll_ms: u64,
     /// What happens to three brokers.
@@ -166,7 +166,7 @@ pub(crate) struct Plan {
 enum Theme {
     Kills,
     PowerCuts,
-    Twins,
+    Takeovers,
     Disk,
     OsFlush,
     Topics,
@@ -178,7 +178,7 @@ const THEMES: [(Theme, Mode); 12] = [
     (Theme::Kills, Mode::Memory),
     (Theme::Kills, Mode::Journal),
     (Theme::PowerCuts, Mode::Journal),
-    (Theme::Twins, Mode::Journal),
+    (Theme::Takeovers, Mode::Journal),
     (Theme::Disk, Mode::Journal),
     (Theme::Topics, Mode::Memory),
     (Theme::OsFlush, Mode::Journal),
@@ -191,12 +191,12 @@ const THEMES: [(Theme, Mode); 12] = [
 
 impl Plan {
     /// The plan of a seed.
-    pub(crate) fn of(seed: u64) -> Self {
+    pub(crate) fn for_seed(seed: u64) -> Self {
         if TRIO_SEEDS.contains(&seed) {
-            return Self::of_trio(seed);
+            return Self::for_trio(seed);
         }
         let index = usize::try_from(seed % THEMES.len() as u64).unwrap_or(0);
-        Self::of_theme(seed, THEMES[index])
+        Self::for_theme(seed, THEMES[index])
     }
 
     pub(crate) fn has_peers(&self) -> bool {
@@ -204,15 +204,15 @@ impl Plan {
     }
 
     /// Three brokers. The clients that use one connection get topics of one partition.
-    fn of_trio(seed: u64) -> Self {
+    fn for_trio(seed: u64) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x7210);
-        let plan = Self::of_theme(seed, (Theme::Mixed, Mode::Journal));
+        let plan = Self::for_theme(seed, (Theme::Mixed, Mode::Journal));
         Self {
             shards: 3,
             topics: vec![1; plan.topics.len()],
             batches: 200,
             think_ms: 60,
-            ids: 0,
+            id_clients: 0,
             late_epochs: false,
             retention: None,
             txn_ids: 3,
@@ -224,12 +224,12 @@ impl Plan {
         }
     }
 
-    fn of_theme(seed: u64, (theme, mode): (Theme, Mode)) -> Self {
+    fn for_theme(seed: u64, (theme, mode): (Theme, Mode)) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x5eed_0fa9_1a40);
         let is = |one: Theme| theme == one;
         let at_times = is(Theme::Mixed) || is(Theme::Pair);
-        let troubled = is(Theme::Disk) || (at_times && rng.bool());
-        let acts = acts(theme, &mut rng);
+        let has_disk_faults = is(Theme::Disk) || (at_times && rng.bool());
+        let acts = actions(theme, &mut rng);
         let plan = Self {
             mode,
             os_flush: is(Theme::OsFlush),
@@ -247,42 +247,42 @@ impl Plan {
             readers: rng.u32(1..=3),
             churn: match theme {
                 Theme::Topics => rng.u32(1..=3),
-                Theme::Mixed | Theme::Twins => rng.u32(0..=1),
+                Theme::Mixed | Theme::Takeovers => rng.u32(0..=1),
                 _ => 0,
             },
-            ids: match theme {
+            id_clients: match theme {
                 Theme::Topics => rng.u32(1..=3),
                 Theme::Mixed => rng.u32(0..=1),
                 _ => 0,
             },
             net: NetRates {
                 lose_request: [0, 5, 20][rng.usize(0..3)],
-                lose_answer: [0, 10, 40][rng.usize(0..3)],
+                lose_response: [0, 10, 40][rng.usize(0..3)],
                 delay_us: [200, 2_000, 10_000][rng.usize(0..3)],
             },
             disk: DiskRates {
                 slow_sync: [0, 2, 10][rng.usize(0..3)],
-                fail_sync: if troubled { rng.u64(5..=60) } else { 0 },
-                fail_write: if troubled { rng.u64(0..=30) } else { 0 },
-                fail_other: if troubled { rng.u64(0..=20) } else { 0 },
-                late: if troubled { rng.u64(0..=30) } else { 0 },
+                fail_sync: if has_disk_faults { rng.u64(5..=60) } else { 0 },
+                fail_write: if has_disk_faults { rng.u64(0..=30) } else { 0 },
+                fail_other: if has_disk_faults { rng.u64(0..=20) } else { 0 },
+                late: if has_disk_faults { rng.u64(0..=30) } else { 0 },
                 latency_us: [20, 200, 1_000][rng.usize(0..3)],
             },
             stale: rng.u8(0..3) == 0,
             kill_starts: [0, 20, 50][rng.usize(0..3)],
             last_cut: !is(Theme::OsFlush) && rng.u8(0..4) > 0,
-            acts,
+            actions: acts,
             committers: rng.u32(0..=2),
             members: [0, 0, 2, 3, 5][rng.usize(0..5)],
             consumers: if seed % 3 == 1 { 3 } else { 0 },
             // A power cut without fsync may lose only part of a transaction.
             txn_ids: match theme {
                 Theme::OsFlush => 0,
-                Theme::Twins => 3,
+                Theme::Takeovers => 3,
                 _ => rng.u32(0..=3),
             },
             txn_clients: rng.u32(1..=2),
-            txns: rng.u32(3..=20) * if is(Theme::Twins) { 3 } else { 1 },
+            txns: rng.u32(3..=20) * if is(Theme::Takeovers) { 3 } else { 1 },
             txn_partitions: rng.u32(1..=3),
             txn_timeout_ms: [200, 1_000, 5_000][rng.usize(0..3)],
             // One in four seeds of every theme.
@@ -296,7 +296,7 @@ impl Plan {
             trio: None,
         };
         if is(Theme::Pair) {
-            return plan.of_pair(&mut rng);
+            return plan.into_pair(&mut rng);
         }
         // A separate generator, so that compaction does not change the rest of a seed's plan.
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x0c1e_a2ed);
@@ -310,7 +310,7 @@ impl Plan {
 
     /// The same with two brokers, transactions and groups. Every partition has a shard of its own,
     /// so that each can move alone.
-    fn of_pair(self, rng: &mut fastrand::Rng) -> Self {
+    fn into_pair(self, rng: &mut fastrand::Rng) -> Self {
         let partitions = rng.u32(2..=3);
         Self {
             shards: partitions,
@@ -318,12 +318,12 @@ impl Plan {
             producers: 0,
             readers: 0,
             churn: 0,
-            ids: 0,
+            id_clients: 0,
             retention: None,
             txn_ids: rng.u32(2..=3),
             txns: rng.u32(8..=20),
             txn_partitions: partitions,
-            pair: (0..rng.usize(4..=8)).map(|_| pair_act(rng)).collect(),
+            pair: (0..rng.usize(4..=8)).map(|_| pair_action(rng)).collect(),
             poll_ms: [100, 500, 2_000][rng.usize(0..3)],
             ..self
         }
@@ -350,23 +350,23 @@ fn compaction(rng: &mut fastrand::Rng) -> CompactionRules {
     }
 }
 
-fn pair_act(rng: &mut fastrand::Rng) -> PairAct {
+fn pair_action(rng: &mut fastrand::Rng) -> PairAction {
     let within = [8, 60, 300][rng.usize(0..3)];
     let (broker, steps) = (rng.usize(0..2), rng.u64(1..=within));
     match rng.u8(0..10) {
-        0 | 1 => PairAct::Work(rng.u64(0..=2_000)),
-        2..=4 => PairAct::Move {
+        0 | 1 => PairAction::Work(rng.u64(0..=2_000)),
+        2..=4 => PairAction::Move {
             after_ms: rng.u64(0..=1_500),
             steps,
         },
-        5 | 6 => PairAct::Kill {
+        5 | 6 => PairAction::Kill {
             broker,
             steps,
-            behind: rng.bool(),
+            after_step: rng.bool(),
             moving: rng.bool(),
         },
-        7 => PairAct::Cut { broker, steps },
-        _ => PairAct::Pause {
+        7 => PairAction::PowerCut { broker, steps },
+        _ => PairAction::Pause {
             broker,
             steps,
             hold_ms: rng.u64(0..=1_000),
@@ -375,47 +375,47 @@ fn pair_act(rng: &mut fastrand::Rng) -> PairAct {
     }
 }
 
-fn acts(theme: Theme, rng: &mut fastrand::Rng) -> Vec<Act> {
-    let mut acts = Vec::new();
+fn actions(theme: Theme, rng: &mut fastrand::Rng) -> Vec<Action> {
+    let mut actions = Vec::new();
     for _ in 0..rng.usize(2..=5) {
-        acts.push(Act::Work(rng.u64(0..=400)));
+        actions.push(Action::Work(rng.u64(0..=400)));
         let kind = match theme {
             Theme::Kills => 0,
             Theme::PowerCuts => [0, 1, 1][rng.usize(0..3)],
-            Theme::Twins => 2,
+            Theme::Takeovers => 2,
             Theme::Disk => [0, 1, 4][rng.usize(0..3)],
             Theme::OsFlush => [0, 5, 5][rng.usize(0..3)],
             Theme::Topics => [0, 1, 2, 2, 2][rng.usize(0..5)],
             Theme::Mixed => rng.u8(0..4),
             Theme::Pair => 4,
         };
-        acts.push(act(kind, rng));
+        actions.push(action(kind, rng));
     }
-    acts
+    actions
 }
 
-fn act(kind: u8, rng: &mut fastrand::Rng) -> Act {
+fn action(kind: u8, rng: &mut fastrand::Rng) -> Action {
     let within = [8, 60, 300][rng.usize(0..3)];
     let steps = rng.u64(1..=within);
-    let behind = rng.bool();
+    let after_step = rng.bool();
     match kind {
-        0 => Act::Kill { steps, behind },
-        1 => Act::Cut { steps, behind },
-        2 => Act::TakeOver {
+        0 => Action::Kill { steps, after_step },
+        1 => Action::PowerCut { steps, after_step },
+        2 => Action::TakeOver {
             steps: rng.u64(1..=150),
-            meanwhile: rng.bool(),
+            overlaps: rng.bool(),
             hold_ms: rng.u64(0..=400),
             linger_ms: rng.u64(50..=1_500),
         },
-        3 => Act::Stop {
+        3 => Action::Stop {
             steps: [0, steps][rng.usize(0..2)],
             cut: rng.bool(),
         },
-        5 => Act::Stop {
+        5 => Action::Stop {
             // Lands while the clean shutdown writes its snapshots.
             steps: rng.u64(20..=120),
             cut: true,
         },
-        _ => Act::Work(rng.u64(200..=1_000)),
+        _ => Action::Work(rng.u64(200..=1_000)),
     }
 }

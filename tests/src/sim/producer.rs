@@ -10,7 +10,7 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use tokio::sync::oneshot;
 
 use super::clients::{Client, Target};
-use super::history::{Ack, BatchId, Place, RecordId};
+use super::history::{Ack, BatchId, RecordId, TopicPartition};
 use super::net::{Broken, Connection};
 use crate::raw::batch::{BatchSpec, Record};
 use crate::raw::ops::topic_name;
@@ -35,7 +35,7 @@ enum Verdict {
     },
     /// The producer needs a new producer ID.
     NewSession,
-    Gone,
+    TopicDeleted,
 }
 
 /// One producer.
@@ -45,7 +45,7 @@ pub(crate) struct Producer {
     /// The number of batches to produce.
     pub(crate) total: u32,
     /// Whether retries are sent one at a time, as Java's producer does, or pipelined.
-    pub(crate) cautious: bool,
+    pub(crate) serial_retries: bool,
     /// Longest pause between two batches, ms.
     pub(crate) think_ms: u64,
 }
@@ -53,9 +53,9 @@ pub(crate) struct Producer {
 struct Session {
     number: u32,
     producer_id: i64,
-    next: BTreeMap<Place, i32>,
+    next: BTreeMap<TopicPartition, i32>,
     pending: VecDeque<Pending>,
-    flights: VecDeque<(BatchId, oneshot::Receiver<ApiResponse>)>,
+    in_flight: VecDeque<(BatchId, oneshot::Receiver<ApiResponse>)>,
     connection: Connection,
 }
 
@@ -71,7 +71,7 @@ impl Producer {
                 producer_id,
                 next: BTreeMap::new(),
                 pending: VecDeque::new(),
-                flights: VecDeque::new(),
+                in_flight: VecDeque::new(),
                 connection: self.client.connect().await,
             };
             left = self.produce(&mut session, left).await;
@@ -86,7 +86,7 @@ impl Producer {
                 && session.pending.len() < PENDING_MAX
                 && (session.pending.is_empty() || world.chance(60))
             {
-                self.make(session);
+                self.add_batch(session);
                 left -= 1;
             }
             if session.pending.is_empty() {
@@ -96,11 +96,11 @@ impl Producer {
                 self.reconnect(session).await;
                 continue;
             }
-            let Some((batch, wait)) = session.flights.pop_front() else {
+            let Some((batch, wait)) = session.in_flight.pop_front() else {
                 self.client.pause(1, 10).await;
                 continue;
             };
-            let Some(answer) = self.client.answer(wait).await else {
+            let Some(response) = self.client.await_response(wait).await else {
                 self.reconnect(session).await;
                 continue;
             };
@@ -108,7 +108,7 @@ impl Producer {
             if let Some(waiting) = waiting {
                 waiting.in_flight = false;
             }
-            match self.judge(session, batch, &answer) {
+            match self.handle_response(session, batch, &response) {
                 Verdict::Acked => session.pending.retain(|p| p.batch != batch),
                 Verdict::Retry { elsewhere } => {
                     self.client.pause(1, 40).await;
@@ -117,9 +117,9 @@ impl Producer {
                     }
                 }
                 Verdict::NewSession => return left,
-                Verdict::Gone => {
-                    let topic = batch.first.place.0;
-                    session.pending.retain(|p| p.batch.first.place.0 != topic);
+                Verdict::TopicDeleted => {
+                    let topic = batch.first.tp.0;
+                    session.pending.retain(|p| p.batch.first.tp.0 != topic);
                     return left;
                 }
             }
@@ -131,24 +131,24 @@ impl Producer {
 
     /// Reconnects, so that all unacknowledged batches are resent in order.
     async fn reconnect(&self, session: &mut Session) {
-        session.flights.clear();
+        session.in_flight.clear();
         for pending in &mut session.pending {
             pending.in_flight = false;
         }
         session.connection = self.client.connect().await;
     }
 
-    fn make(&self, session: &mut Session) {
+    fn add_batch(&self, session: &mut Session) {
         let world = &self.client.world;
         let target = &self.targets[world.index(self.targets.len())];
         let partition = world.small(target.partitions);
-        let place = (target.id, partition);
-        let next = session.next.entry(place).or_insert(0);
+        let tp = (target.id, partition);
+        let next = session.next.entry(tp).or_insert(0);
         let count = 1 + world.small(4);
         let batch = BatchId {
             first: RecordId {
                 session: session.number,
-                place,
+                tp,
                 sequence: *next,
             },
             count,
@@ -181,7 +181,7 @@ impl Producer {
 
     /// Sends pending batches up to the in-flight limit.
     async fn send(&self, session: &mut Session) -> Result<(), Broken> {
-        while session.flights.len() < IN_FLIGHT_MAX {
+        while session.in_flight.len() < IN_FLIGHT_MAX {
             let Some(index) = self.next_to_send(session) else {
                 return Ok(());
             };
@@ -189,38 +189,35 @@ impl Producer {
             pending.in_flight = true;
             pending.tried = true;
             let batch = pending.batch;
-            let target = self.targets.iter().find(|t| t.id == batch.first.place.0);
+            let target = self.targets.iter().find(|t| t.id == batch.first.tp.0);
             let Some(target) = target else { continue };
             let by_id = self.client.world.chance(50);
-            let request = produce_request(target, by_id, batch.first.place.1, &pending.bytes);
+            let request = produce_request(target, by_id, batch.first.tp.1, &pending.bytes);
             let version = if by_id { 13 } else { 9 };
             let wait = session
                 .connection
                 .send(request, version, vec![batch])
                 .await?;
-            session.flights.push_back((batch, wait));
+            session.in_flight.push_back((batch, wait));
         }
         Ok(())
     }
 
     fn next_to_send(&self, session: &Session) -> Option<usize> {
-        let mut blocked: Vec<Place> = Vec::new();
+        let mut blocked: Vec<TopicPartition> = Vec::new();
         for (index, pending) in session.pending.iter().enumerate() {
-            let place = pending.batch.first.place;
+            let tp = pending.batch.first.tp;
             if pending.in_flight {
                 continue;
             }
-            if blocked.contains(&place) {
+            if blocked.contains(&tp) {
                 continue;
             }
-            let first = session
-                .pending
-                .iter()
-                .find(|p| p.batch.first.place == place);
+            let first = session.pending.iter().find(|p| p.batch.first.tp == tp);
             let is_first = first.is_some_and(|first| first.batch == pending.batch);
-            if self.cautious && pending.tried && !is_first {
+            if self.serial_retries && pending.tried && !is_first {
                 // As in Java's producer, a retry waits until all earlier batches are acknowledged.
-                blocked.push(place);
+                blocked.push(tp);
                 continue;
             }
             return Some(index);
@@ -228,12 +225,17 @@ impl Producer {
         None
     }
 
-    fn judge(&self, session: &Session, batch: BatchId, answer: &ApiResponse) -> Verdict {
-        let ApiResponse::Produce(answer) = answer else {
+    fn handle_response(
+        &self,
+        session: &Session,
+        batch: BatchId,
+        response: &ApiResponse,
+    ) -> Verdict {
+        let ApiResponse::Produce(response) = response else {
             self.client.history.violation("another answer to Produce");
             return Verdict::NewSession;
         };
-        let partition = answer
+        let partition = response
             .responses
             .first()
             .and_then(|topic| topic.partition_responses.first());
@@ -241,7 +243,7 @@ impl Producer {
             self.client.history.violation("an empty answer to Produce");
             return Verdict::NewSession;
         };
-        let place = batch.first.place;
+        let tp = batch.first.tp;
         let code = partition.error_code;
         match ResponseError::try_from_code(code) {
             None => {
@@ -253,28 +255,25 @@ impl Producer {
                 Verdict::Acked
             }
             Some(ResponseError::OutOfOrderSequenceNumber) => {
-                let first = session
-                    .pending
-                    .iter()
-                    .find(|p| p.batch.first.place == place);
+                let first = session.pending.iter().find(|p| p.batch.first.tp == tp);
                 if first.is_some_and(|first| first.batch == batch) {
-                    self.client.history.refused(batch);
+                    self.client.history.rejected(batch);
                     Verdict::NewSession
                 } else {
                     Verdict::Retry { elsewhere: false }
                 }
             }
             Some(ResponseError::UnknownTopicId | ResponseError::UnknownTopicOrPartition)
-                if self.client.history.may_be_deleted(place.0) =>
+                if self.client.history.may_be_deleted(tp.0) =>
             {
-                Verdict::Gone
+                Verdict::TopicDeleted
             }
             Some(error) if error.is_retriable() => Verdict::Retry {
                 elsewhere: error == ResponseError::NotLeaderOrFollower,
             },
             Some(error) => {
-                let what = format!("{batch:?} was answered with {code} ({error:?})");
-                self.client.history.violation(&what);
+                let message = format!("{batch:?} was answered with {code} ({error:?})");
+                self.client.history.violation(&message);
                 Verdict::NewSession
             }
         }

@@ -9,7 +9,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{BrokerId, FetchRequest};
 
 use super::clients::{Client, ReadBatch, Target, read_batches};
-use super::history::Place;
+use super::history::TopicPartition;
 use super::net::Connection;
 
 /// One reader of every partition of its topics.
@@ -26,13 +26,13 @@ struct Session {
     id: i32,
     epoch: i32,
     /// The fetch offsets that the broker's session already has.
-    told: BTreeMap<Place, i64>,
+    sent_offsets: BTreeMap<TopicPartition, i64>,
 }
 
 impl Reader {
     /// Reads for ever.
     pub(crate) async fn run(self) {
-        let mut offsets: BTreeMap<Place, i64> = BTreeMap::new();
+        let mut offsets: BTreeMap<TopicPartition, i64> = BTreeMap::new();
         for target in &self.targets {
             for partition in 0..target.partitions {
                 offsets.insert((target.id, partition), 0);
@@ -46,7 +46,7 @@ impl Reader {
     }
 
     /// Fetches until the connection breaks or the client drops it.
-    async fn follow(&self, connection: &Connection, offsets: &mut BTreeMap<Place, i64>) {
+    async fn follow(&self, connection: &Connection, offsets: &mut BTreeMap<TopicPartition, i64>) {
         let mut session = Session::default();
         loop {
             if self.client.world.chance(2) {
@@ -57,14 +57,14 @@ impl Reader {
                     *offset = 0;
                 }
             }
-            let news: BTreeMap<Place, i64> = offsets
+            let changed: BTreeMap<TopicPartition, i64> = offsets
                 .iter()
-                .filter(|(place, offset)| session.told.get(place) != Some(offset))
-                .map(|(place, offset)| (*place, *offset))
+                .filter(|(tp, offset)| session.sent_offsets.get(tp) != Some(offset))
+                .map(|(tp, offset)| (*tp, *offset))
                 .collect();
-            let request = fetch_request(&news, session.id, session.epoch, self.isolation, 500);
-            let answer = self.client.ask(connection, request, 13).await;
-            let Some(ApiResponse::Fetch(reply)) = answer else {
+            let request = fetch_request(&changed, session.id, session.epoch, self.isolation, 500);
+            let response = self.client.call(connection, request, 13).await;
+            let Some(ApiResponse::Fetch(reply)) = response else {
                 return;
             };
             if reply.error_code != 0 {
@@ -72,7 +72,7 @@ impl Reader {
                 self.client.pause(1, 20).await;
                 continue;
             }
-            session.told.extend(news);
+            session.sent_offsets.extend(changed);
             session.id = reply.session_id;
             session.epoch = if session.id == 0 {
                 0
@@ -80,76 +80,89 @@ impl Reader {
                 session.epoch + 1
             };
             if session.id == 0 {
-                session.told.clear();
+                session.sent_offsets.clear();
             }
-            if !self.take(connection, &reply, offsets).await {
+            if !self.handle_response(connection, &reply, offsets).await {
                 return;
             }
         }
     }
 
     /// Handles a Fetch response. Returns whether to keep the connection.
-    async fn take(
+    async fn handle_response(
         &self,
         connection: &Connection,
         reply: &FetchReply,
-        offsets: &mut BTreeMap<Place, i64>,
+        offsets: &mut BTreeMap<TopicPartition, i64>,
     ) -> bool {
-        let mut trouble = false;
+        let mut has_error = false;
         for topic in &reply.topics {
             for partition in &topic.partitions {
-                let place = (topic.topic_id, partition.partition);
-                let Some(offset) = offsets.get_mut(&place) else {
+                let tp = (topic.topic_id, partition.partition);
+                let Some(offset) = offsets.get_mut(&tp) else {
                     self.client
                         .history
                         .violation("an answer for what was not asked");
                     continue;
                 };
                 match ResponseError::try_from_code(partition.error_code) {
-                    None => match self.records(place, *offset, partition) {
+                    None => match self.check_records(tp, *offset, partition) {
                         Ok(next) => *offset = next,
                         Err(why) => self.client.history.violation(&why),
                     },
                     Some(error) => {
-                        trouble = true;
-                        let taken_back = !self.client.history.durable();
-                        if error == ResponseError::OffsetOutOfRange && taken_back {
+                        has_error = true;
+                        let may_truncate = !self.client.history.durable();
+                        if error == ResponseError::OffsetOutOfRange && may_truncate {
                             *offset = 0;
                             continue;
                         }
-                        if error == ResponseError::OffsetOutOfRange && self.client.history.trims() {
-                            self.catch_up(connection, place, offset).await;
+                        if error == ResponseError::OffsetOutOfRange
+                            && self.client.history.has_retention()
+                        {
+                            self.reset_to_log_start(connection, tp, offset).await;
                             continue;
                         }
-                        self.trouble(connection, place, *offset, error);
+                        self.check_error(connection, tp, *offset, error);
                     }
                 }
             }
         }
-        if trouble {
+        if has_error {
             self.client.pause(5, 50).await;
         }
-        !trouble
+        !has_error
     }
 
     /// Handles OFFSET_OUT_OF_RANGE by skipping to the log start offset, which must be higher.
-    async fn catch_up(&self, connection: &Connection, place: Place, offset: &mut i64) {
+    async fn reset_to_log_start(
+        &self,
+        connection: &Connection,
+        tp: TopicPartition,
+        offset: &mut i64,
+    ) {
         let newest = || self.client.net.current() == Some(connection.server);
         let trusted = newest();
-        let Some(start) = self.client.earliest(connection, place).await else {
+        let Some(start) = self.client.log_start_offset(connection, tp).await else {
             return;
         };
         if start <= *offset && trusted && newest() {
-            let what =
-                format!("{place:?}: {offset} is out of range, and the log begins at {start}");
-            self.client.history.violation(&what);
+            let message =
+                format!("{tp:?}: {offset} is out of range, and the log begins at {start}");
+            self.client.history.violation(&message);
         }
         *offset = start;
     }
 
-    fn trouble(&self, connection: &Connection, place: Place, offset: i64, error: ResponseError) {
+    fn check_error(
+        &self,
+        connection: &Connection,
+        tp: TopicPartition,
+        offset: i64,
+        error: ResponseError,
+    ) {
         let history = &self.client.history;
-        if history.may_be_deleted(place.0) || error.is_retriable() {
+        if history.may_be_deleted(tp.0) || error.is_retriable() {
             return;
         }
         let newest = self.client.net.current() == Some(connection.server);
@@ -157,32 +170,32 @@ impl Reader {
             return;
         }
         history.violation(&format!(
-            "a read of {place:?} from {offset} was answered with {error:?} by {}",
+            "a read of {tp:?} from {offset} was answered with {error:?} by {}",
             connection.server
         ));
     }
 
     /// Checks one partition's records, and returns the next fetch offset.
-    fn records(
+    fn check_records(
         &self,
-        place: Place,
+        tp: TopicPartition,
         offset: i64,
         reply: &FetchPartitionReply,
     ) -> Result<i64, String> {
         let history = &self.client.history;
         let batches = read_batches(&reply.records)?;
         let next = contiguous(offset, &batches, history.compacts());
-        let next = next.map_err(|why| format!("{place:?}: {why}"))?;
+        let next = next.map_err(|why| format!("{tp:?}: {why}"))?;
         for batch in &batches {
-            for (offset, record) in batch.placed() {
-                history.seen(place, offset, record);
+            for (offset, record) in batch.with_offsets() {
+                history.seen(tp, offset, record);
             }
         }
         // A replaced instance may lag behind the consumer, and then returns no batches.
         if !batches.is_empty() && next > reply.high_watermark {
-            return Err(format!("{place:?}: read beyond the high watermark"));
+            return Err(format!("{tp:?}: read beyond the high watermark"));
         }
-        history.shown(place, reply.high_watermark);
+        history.record_high_watermark(tp, reply.high_watermark);
         Ok(next)
     }
 }
@@ -216,7 +229,7 @@ pub(crate) fn contiguous(offset: i64, batches: &[ReadBatch], gaps: bool) -> Resu
 
 /// A Fetch request (v13 and later) for `wanted`.
 pub(crate) fn fetch_request(
-    wanted: &BTreeMap<Place, i64>,
+    wanted: &BTreeMap<TopicPartition, i64>,
     session: i32,
     epoch: i32,
     isolation: i8,

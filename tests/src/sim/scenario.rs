@@ -15,9 +15,9 @@ use super::check;
 use super::clients::{Client, Target};
 use super::disk::{Disk, DiskRates, Trap};
 use super::executor::{NodeId, World};
-use super::groups::{self, Share, consumers};
+use super::groups::{self, MemberContext, consumers};
 use super::instance::{Cluster, Instance, Role};
-use super::plan::{Act, Plan};
+use super::plan::{Action, Plan};
 use super::producer::Producer;
 use super::reader::Reader;
 use super::txns::{self, CommittedReader, Transactor};
@@ -34,9 +34,9 @@ const STEPS_MAX: u64 = 5_000_000;
 /// Maximum consecutive failed startups.
 const STARTS_MAX: u32 = 30;
 /// Consecutive failed startups after which disk faults are turned off.
-const TROUBLED_STARTS_MAX: u32 = 5;
+const FAULTY_STARTS_MAX: u32 = 5;
 /// How long clients may make no progress before an operator restarts the broker.
-const QUIET: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of a run.
 #[derive(Debug, Clone)]
@@ -69,7 +69,7 @@ impl fmt::Display for Report {
 
 /// Runs a seed.
 pub fn run(seed: u64) -> Report {
-    play(seed, Plan::of(seed))
+    play(seed, Plan::for_seed(seed))
 }
 
 fn play(seed: u64, plan: Plan) -> Report {
@@ -124,24 +124,24 @@ impl Director {
         if let Some(script) = &self.cluster.plan.trio {
             return self.direct_trio(script).await;
         }
-        let mut up = self.first_start().await?;
-        let targets = self.lasting_topics().await?;
+        let mut instance = self.first_start().await?;
+        let targets = self.create_main_topics().await?;
         self.start_clients(&targets);
         let transactions = self.start_transactions().await?;
-        for act in self.cluster.plan.acts.clone() {
+        for action in self.cluster.plan.actions.clone() {
             if self.cluster.history.failed() {
                 return Ok(());
             }
-            self.cluster.world.note(&format!("act {act:?}"));
+            self.cluster.world.note(&format!("act {action:?}"));
             self.cluster.run_late();
-            up = self.act(up, act).await?;
+            instance = self.perform(instance, action).await?;
         }
-        up = self.quiet(up).await?;
+        instance = self.quiesce(instance).await?;
         if self.cluster.history.failed() {
             return Ok(());
         }
         self.cluster.net.route(None, None);
-        self.cluster.kill(up.number);
+        self.cluster.kill(instance.number);
         self.verify(transactions).await
     }
 
@@ -165,26 +165,26 @@ impl Director {
     /// Starts a standalone broker, retrying if necessary, and routes clients to it.
     async fn start(&self) -> Result<Instance, String> {
         let rates = self.cluster.plan.disk;
-        let up = self.start_beside(Role::Lone, rates, None).await?;
-        self.cluster.net.route(Some(up.server()), None);
-        Ok(up)
+        let instance = self.start_instance(Role::Standalone, rates, None).await?;
+        self.cluster.net.route(Some(instance.server()), None);
+        Ok(instance)
     }
 
     /// The first start, on an empty volume. Adds IDs with nearly exhausted epochs if planned.
     async fn first_start(&self) -> Result<Instance, String> {
-        let up = self.start().await?;
+        let instance = self.start().await?;
         if !self.cluster.plan.late_epochs || self.cluster.plan.txn_ids == 0 {
-            return Ok(up);
+            return Ok(instance);
         }
         self.cluster.net.route(None, None);
-        self.cluster.kill(up.number);
+        self.cluster.kill(instance.number);
         let volume = &self.cluster.volume;
-        txns::leave_ids(volume, self.world(), self.cluster.plan.txn_ids).await?;
+        txns::write_old_ids(volume, self.world(), self.cluster.plan.txn_ids).await?;
         self.start().await
     }
 
     /// Starts a broker, with retries. `victim` is a disk to pause when the broker claims that area.
-    async fn start_beside(
+    async fn start_instance(
         &self,
         role: Role,
         rates: DiskRates,
@@ -192,15 +192,15 @@ impl Director {
     ) -> Result<Instance, String> {
         let mut why = None;
         for start in 0..STARTS_MAX {
-            let calm = start >= TROUBLED_STARTS_MAX;
+            let no_faults = start >= FAULTY_STARTS_MAX;
             let booting = self.cluster.begin_boot(role, rates);
-            if calm {
-                booting.disk.calm();
+            if no_faults {
+                booting.disk.stop_faults();
             } else if self.world().chance(self.cluster.plan.kill_starts) {
                 let trap = if self.world().chance(50) {
                     Trap::KillBefore
                 } else {
-                    Trap::KillBehind
+                    Trap::KillAfter
                 };
                 drop(booting.disk.arm(1 + self.world().below(150), trap));
             }
@@ -209,9 +209,9 @@ impl Director {
             }
             let number = booting.number;
             match self.cluster.booted(booting).await {
-                Ok(up) => {
-                    up.disk.disarm();
-                    return Ok(up);
+                Ok(instance) => {
+                    instance.disk.disarm();
+                    return Ok(instance);
                 }
                 Err(failure) => {
                     self.world()
@@ -227,16 +227,16 @@ impl Director {
     }
 
     /// Creates the topics that are never deleted, except for the transaction topic.
-    async fn lasting_topics(&self) -> Result<Vec<Target>, String> {
+    async fn create_main_topics(&self) -> Result<Vec<Target>, String> {
         let mut targets = Vec::new();
         for (index, partitions) in self.cluster.plan.topics.iter().enumerate() {
             let name = format!("main-{index}-{partitions}");
-            targets.push(self.lasting_topic(name, *partitions).await?);
+            targets.push(self.create_main_topic(name, *partitions).await?);
         }
         Ok(targets)
     }
 
-    async fn lasting_topic(&self, name: String, partitions: u32) -> Result<Target, String> {
+    async fn create_main_topic(&self, name: String, partitions: u32) -> Result<Target, String> {
         let client = self.client(self.clients);
         for _ in 0..200 {
             let connection = client.connect().await;
@@ -245,7 +245,7 @@ impl Director {
             let listed = client.metadata(&connection, Some(&name), false).await;
             let found = listed.and_then(|topics| topics.into_iter().find(|t| t.error_code == 0));
             if let Some(topic) = found {
-                admin::seen(&client, &topic);
+                admin::record_topic(&client, &topic);
                 return Ok(Target {
                     id: topic.topic_id,
                     name,
@@ -264,13 +264,13 @@ impl Director {
             return Ok(None);
         }
         let name = txns::topic(plan.txn_partitions);
-        let on = self.lasting_topic(name, plan.txn_partitions).await?;
+        let target = self.create_main_topic(name, plan.txn_partitions).await?;
         let client = self.client(self.clients);
         let runtime = client.env.runtime.clone();
         let reader = CommittedReader {
             client: client.clone(),
             ledger: self.cluster.txns.clone(),
-            on: on.clone(),
+            target: target.clone(),
             ids: plan.txn_ids,
         };
         drop(runtime.spawn("reader", Box::pin(reader.run())));
@@ -279,18 +279,18 @@ impl Director {
                 client: client.clone(),
                 ledger: self.cluster.txns.clone(),
                 id: number % plan.txn_ids,
-                on: on.clone(),
+                target: target.clone(),
                 total: plan.txns,
                 timeout_ms: plan.txn_timeout_ms,
                 think_ms: plan.think_ms,
             };
-            self.works("transactor", transactor.run());
+            self.spawn_worker("transactor", transactor.run());
         }
-        Ok(Some(on))
+        Ok(Some(target))
     }
 
     /// Spawns a client that must finish before the run ends.
-    fn works(&self, name: &str, client: impl Future<Output = ()> + Send + 'static) {
+    fn spawn_worker(&self, name: &str, client: impl Future<Output = ()> + Send + 'static) {
         self.working.fetch_add(1, Ordering::Relaxed);
         let working = self.working.clone();
         let task = Box::pin(async move {
@@ -310,10 +310,10 @@ impl Director {
                 client: client.clone(),
                 targets: targets.to_vec(),
                 total: plan.batches,
-                cautious: self.world().chance(50),
+                serial_retries: self.world().chance(50),
                 think_ms: plan.think_ms,
             };
-            self.works("producer", producer.run());
+            self.spawn_worker("producer", producer.run());
         }
         for number in 0..plan.readers {
             let reader = Reader {
@@ -328,8 +328,8 @@ impl Director {
             drop(runtime.spawn("admin", Box::pin(churn)));
         }
         self.start_groups(targets);
-        for _ in 0..plan.ids {
-            drop(runtime.spawn("ids", Box::pin(admin::ids(client.clone()))));
+        for _ in 0..plan.id_clients {
+            drop(runtime.spawn("ids", Box::pin(admin::request_producer_ids(client.clone()))));
         }
     }
 
@@ -337,39 +337,41 @@ impl Director {
         let plan = &self.cluster.plan;
         let client = self.client(self.clients);
         let runtime = client.env.runtime.clone();
-        let Some(on) = targets.first() else { return };
+        let Some(target) = targets.first() else {
+            return;
+        };
         for number in 0..plan.committers {
             let (client, ledger) = (client.clone(), self.cluster.ledger.clone());
-            let task = groups::committer(client, ledger, groups::simple(number), on.clone());
+            let task = groups::committer(client, ledger, groups::simple(number), target.clone());
             drop(runtime.spawn("committer", Box::pin(task)));
         }
-        let share = |group: &str, number| Share {
+        let context = |group: &str, number| MemberContext {
             client: client.clone(),
             ledger: self.cluster.ledger.clone(),
             group: group.to_owned(),
-            on: on.clone(),
+            target: target.clone(),
             number,
         };
         for number in 0..plan.members {
-            let member = groups::member(share(groups::SHARED_GROUP, number));
+            let member = groups::member(context(groups::SHARED_GROUP, number));
             drop(runtime.spawn("member", Box::pin(member)));
         }
         for number in 0..plan.consumers {
-            let member = consumers::member(share(consumers::GROUP, number));
+            let member = consumers::member(context(consumers::GROUP, number));
             drop(runtime.spawn("consumer", Box::pin(member)));
         }
     }
 
     /// Checks that every group member makes progress once faults have ended.
-    async fn members_are_well(&self) -> Result<(), String> {
-        let before = self.cluster.ledger.stable();
+    async fn await_stable_groups(&self) -> Result<(), String> {
+        let before = self.cluster.ledger.heartbeats();
         for _ in 0..400 {
-            let now = self.cluster.ledger.stable();
+            let now = self.cluster.ledger.heartbeats();
             let moved = |number: &u32| now.get(number) > before.get(number);
             let plan = &self.cluster.plan;
             let shared = plan.topics.first().filter(|_| plan.consumers > 0);
             if (0..plan.members).all(|number| moved(&number))
-                && shared.is_none_or(|it| self.cluster.ledger.consumers_share(*it))
+                && shared.is_none_or(|it| self.cluster.ledger.is_fully_assigned(*it))
             {
                 return Ok(());
             }
@@ -381,32 +383,32 @@ impl Director {
         Err("a member of a group gets nowhere without any fault".to_owned())
     }
 
-    async fn act(&self, up: Instance, act: Act) -> Result<Instance, String> {
-        match act {
-            Act::Work(ms) => {
+    async fn perform(&self, instance: Instance, perform: Action) -> Result<Instance, String> {
+        match perform {
+            Action::Work(ms) => {
                 self.sleep(ms).await;
-                Ok(up)
+                Ok(instance)
             }
-            Act::Kill { steps, behind } => {
-                self.kill_at(&up, steps, behind).await;
+            Action::Kill { steps, after_step } => {
+                self.kill_at(&instance, steps, after_step).await;
                 self.start().await
             }
-            Act::Cut { steps, behind } => {
-                self.kill_at(&up, steps, behind).await;
+            Action::PowerCut { steps, after_step } => {
+                self.kill_at(&instance, steps, after_step).await;
                 self.cluster.power_cut(&self.env).await;
                 self.start().await
             }
-            Act::TakeOver {
+            Action::TakeOver {
                 steps,
-                meanwhile,
+                overlaps,
                 hold_ms,
                 linger_ms,
             } => {
-                self.take_over(up, steps, meanwhile, hold_ms, linger_ms)
+                self.take_over(instance, steps, overlaps, hold_ms, linger_ms)
                     .await
             }
-            Act::Stop { steps, cut } => {
-                self.stop(&up, steps).await;
+            Action::Stop { steps, cut } => {
+                self.stop(&instance, steps).await;
                 if cut {
                     self.cluster.power_cut(&self.env).await;
                 }
@@ -416,7 +418,7 @@ impl Director {
     }
 
     /// Waits until a trap fires, or for `ms` at most.
-    async fn sprung(&self, trap: tokio::sync::oneshot::Receiver<()>, ms: u64) {
+    async fn await_trap(&self, trap: tokio::sync::oneshot::Receiver<()>, ms: u64) {
         tokio::select! {
             biased;
             _ = trap => {}
@@ -424,64 +426,65 @@ impl Director {
         }
     }
 
-    async fn kill_at(&self, up: &Instance, steps: u64, behind: bool) {
-        let trap = if behind {
-            Trap::KillBehind
+    async fn kill_at(&self, instance: &Instance, steps: u64, after_step: bool) {
+        let trap = if after_step {
+            Trap::KillAfter
         } else {
             Trap::KillBefore
         };
-        let trap = up.disk.arm(steps, trap);
-        self.sprung(trap, 1_500).await;
+        let trap = instance.disk.arm(steps, trap);
+        self.await_trap(trap, 1_500).await;
         self.cluster.net.route(None, None);
-        self.cluster.kill(up.number);
+        self.cluster.kill(instance.number);
     }
 
     async fn take_over(
         &self,
-        up: Instance,
+        instance: Instance,
         steps: u64,
-        meanwhile: bool,
+        overlaps: bool,
         hold_ms: u64,
         linger_ms: u64,
     ) -> Result<Instance, String> {
         let mut victim = None;
-        if meanwhile {
+        if overlaps {
             let area = ["broker-0", "controller", "shard-0"];
             let area = area.get(usize::try_from(steps % 3).unwrap_or(0));
-            victim = area.map(|area| (&up.disk, *area));
+            victim = area.map(|area| (&instance.disk, *area));
         } else {
-            self.sprung(up.disk.arm(steps, Trap::Pause), 500).await;
+            self.await_trap(instance.disk.arm(steps, Trap::Pause), 500)
+                .await;
         }
         let rates = self.cluster.plan.disk;
-        let second = self.start_beside(Role::Lone, rates, victim).await?;
-        up.disk.disarm();
-        if !meanwhile {
-            self.world().pause(up.node);
+        let second = self.start_instance(Role::Standalone, rates, victim).await?;
+        instance.disk.disarm();
+        if !overlaps {
+            self.world().pause(instance.node);
         }
         self.cluster
             .net
-            .route(Some(second.server()), Some(up.server()));
+            .route(Some(second.server()), Some(instance.server()));
         self.sleep(hold_ms).await;
-        self.world().resume(up.node);
+        self.world().resume(instance.node);
         self.sleep(linger_ms).await;
         self.cluster.net.route(Some(second.server()), None);
-        self.cluster.kill(up.number);
+        self.cluster.kill(instance.number);
         Ok(second)
     }
 
     /// A clean shutdown: drains requests, then stops. A nonzero `steps` kills it at that step.
-    async fn stop(&self, up: &Instance, steps: u64) {
+    async fn stop(&self, instance: &Instance, steps: u64) {
         self.cluster.net.route(None, None);
-        up.stop.cancel();
-        up.running.broker.begin_stop();
+        instance.stop.cancel();
+        instance.running.broker.begin_stop();
         self.sleep(400).await;
-        let running = up.running.clone();
-        let stopping = up
+        let running = instance.running.clone();
+        let stopping = instance
             .env
             .runtime
             .spawn("stop", Box::pin(async move { running.stop().await }));
         if steps > 0 {
-            drop(up.disk.arm(steps, Trap::KillBefore));
+            drop(instance.disk.arm(steps, Trap::KillBefore));
         }
         tokio::select! {
             biased;
@@ -490,14 +493,14 @@ impl Director {
                 self.world().note("the stop takes too long");
             }
         }
-        self.cluster.kill(up.number);
+        self.cluster.kill(instance.number);
     }
 
     /// Ends all faults and waits until every producer is done.
-    async fn quiet(&self, mut up: Instance) -> Result<Instance, String> {
+    async fn quiesce(&self, mut instance: Instance) -> Result<Instance, String> {
         self.world().note("calm");
-        self.cluster.net.calm();
-        up.disk.calm();
+        self.cluster.net.stop_faults();
+        instance.disk.stop_faults();
         let mut restarts = 0;
         let mut progress = self.cluster.history.progress();
         let began = self.env.clock.monotonic();
@@ -512,8 +515,8 @@ impl Director {
             if present != progress {
                 (progress, since) = (present, now);
             }
-            let stuck = now.saturating_sub(since) > QUIET;
-            let long = now.saturating_sub(began) > 10 * QUIET;
+            let stuck = now.saturating_sub(since) > STALL_TIMEOUT;
+            let long = now.saturating_sub(began) > 10 * STALL_TIMEOUT;
             if !self.cluster.history.durable() && (stuck || long) {
                 // Without fsync, a power cut may lose acknowledged batches. Their producer may then
                 // get OUT_OF_ORDER_SEQUENCE_NUMBER (45) for ever, which is allowed.
@@ -527,14 +530,14 @@ impl Director {
                 since = now;
                 self.world().note("an operator restarts the broker");
                 self.cluster.net.route(None, None);
-                self.cluster.kill(up.number);
-                up = self.start().await?;
-                up.disk.calm();
+                self.cluster.kill(instance.number);
+                instance = self.start().await?;
+                instance.disk.stop_faults();
             }
         }
-        self.members_are_well().await?;
+        self.await_stable_groups().await?;
         self.world().kill(self.clients);
-        Ok(up)
+        Ok(instance)
     }
 
     /// Starts once more, and compares the log with the history.
@@ -543,20 +546,22 @@ impl Director {
         if self.cluster.plan.last_cut {
             self.cluster.power_cut(&self.env).await;
         }
-        let booting = self.cluster.begin_boot(Role::Lone, DiskRates::default());
-        booting.disk.calm();
-        let up = self.cluster.booted(booting).await;
-        let up = up.map_err(|why| format!("the last start failed: {why:?}"))?;
+        let booting = self
+            .cluster
+            .begin_boot(Role::Standalone, DiskRates::default());
+        booting.disk.stop_faults();
+        let instance = self.cluster.booted(booting).await;
+        let instance = instance.map_err(|why| format!("the last start failed: {why:?}"))?;
         if self.cluster.plan.trio.is_some() {
             // The other brokers' sessions time out, and this one takes everything over.
             self.sleep(5_000).await;
         }
-        self.cluster.net.route(Some(up.server()), None);
+        self.cluster.net.route(Some(instance.server()), None);
         let node = self.world().node("verifier");
         check::check(&self.client(node)).await?;
-        if let Some(on) = transactions {
+        if let Some(target) = transactions {
             let (client, ledger) = (self.client(node), &self.cluster.txns);
-            txns::check(&client, ledger, &on, self.cluster.plan.txn_ids).await?;
+            txns::check(&client, ledger, &target, self.cluster.plan.txn_ids).await?;
         }
         groups::check(&self.client(node), &self.cluster.ledger).await
     }

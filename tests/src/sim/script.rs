@@ -2,11 +2,11 @@
 
 use store_adapter::volume::memory::StepOp;
 
-use super::disk::{Spot, Trap};
+use super::disk::{StepPattern, Trap};
 
 /// Which running broker a move is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Who {
+pub(crate) enum Selector {
     /// A random one. For a trap, the first to reach it.
     Any,
     Controller,
@@ -23,12 +23,12 @@ pub(crate) enum Move {
     /// Lets this many milliseconds pass.
     Work(u64),
     /// Sets a trap without waiting for it.
-    Arm(Who, Spot, Trap),
+    Arm(Selector, StepPattern, Trap),
     /// Waits until the trap fires.
-    Sprung,
-    Pause(Who),
+    AwaitTrap,
+    Pause(Selector),
     /// Hands a broker's work over and stops it, as SIGTERM does.
-    Drain(Who),
+    Drain(Selector),
     /// Resumes the broker that was paused first.
     Resume,
     /// Resumes every paused broker, and starts every dead one.
@@ -36,7 +36,7 @@ pub(crate) enum Move {
     /// Kills every broker and cuts the power.
     PowerCut,
     /// Makes a broker's reads of the assignment fail, or succeed again.
-    Deafen(Who, bool),
+    FailAssignmentReads(Selector, bool),
 }
 
 /// The moves of a run, and how the brokers reach each other.
@@ -49,49 +49,63 @@ pub(crate) struct Script {
     pub(crate) start_together: bool,
     pub(crate) lose_hints: bool,
     /// Maximum delay of a coordinator's response to a verify or add request, in milliseconds.
-    pub(crate) approval_delay_ms: u64,
+    pub(crate) verify_delay_ms: u64,
 }
 
 impl Script {
     pub(crate) fn random(rng: &mut fastrand::Rng) -> Self {
         Self {
-            moves: (0..rng.usize(3..=6)).flat_map(|_| trouble(rng)).collect(),
+            moves: (0..rng.usize(3..=6))
+                .flat_map(|_| random_failure(rng))
+                .collect(),
             is_exact: false,
             start_together: rng.bool(),
             lose_hints: rng.u8(0..4) == 0,
-            approval_delay_ms: [0, 0, 600][rng.usize(0..3)],
+            verify_delay_ms: [0, 0, 600][rng.usize(0..3)],
         }
     }
 }
 
 /// A failure, a wait, and perhaps the recovery.
-fn trouble(rng: &mut fastrand::Rng) -> Vec<Move> {
-    let who = [Who::Any, Who::Controller, Who::Follower][rng.usize(0..3)];
-    let trap = [Trap::KillBefore, Trap::KillBehind, Trap::Pause, Trap::Pause][rng.usize(0..4)];
+fn random_failure(rng: &mut fastrand::Rng) -> Vec<Move> {
+    let selector = [Selector::Any, Selector::Controller, Selector::Follower][rng.usize(0..3)];
+    let trap = [Trap::KillBefore, Trap::KillAfter, Trap::Pause, Trap::Pause][rng.usize(0..4)];
     let op = [
         StepOp::Rename,
         StepOp::SyncData,
         StepOp::Read,
         StepOp::CreateNew,
     ][rng.usize(0..4)];
-    let arm = Move::Arm(who, Spot::at(op, "").after(rng.u64(0..20)), trap);
+    let arm = Move::Arm(
+        selector,
+        StepPattern::at(op, "").after(rng.u64(0..20)),
+        trap,
+    );
     let mut moves = match rng.u8(0..10) {
-        0 | 1 => vec![Move::Drain(who)],
+        0 | 1 => vec![Move::Drain(selector)],
         2 => vec![
             arm,
-            Move::Sprung,
+            Move::AwaitTrap,
             Move::Work(rng.u64(0..=1_500)),
             Move::PowerCut,
             Move::Heal,
         ],
-        3 => vec![Move::Deafen(who, true), Move::Pause(Who::Same)],
+        3 => vec![
+            Move::FailAssignmentReads(selector, true),
+            Move::Pause(Selector::Same),
+        ],
         4 => {
             // The old owner wakes up during the takeover.
-            let claim = Spot::at(StepOp::Rename, "current.json").after(rng.u64(0..10));
-            let taker = Move::Arm(Who::Other, claim, trap);
-            vec![Move::Pause(who), taker, Move::Sprung, Move::Resume]
+            let claim = StepPattern::at(StepOp::Rename, "current.json").after(rng.u64(0..10));
+            let new_owner = Move::Arm(Selector::Other, claim, trap);
+            vec![
+                Move::Pause(selector),
+                new_owner,
+                Move::AwaitTrap,
+                Move::Resume,
+            ]
         }
-        _ => vec![arm, Move::Sprung],
+        _ => vec![arm, Move::AwaitTrap],
     };
     moves.push(Move::Work(rng.u64(0..=2_000)));
     if rng.u8(0..4) > 0 {

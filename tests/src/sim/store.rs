@@ -11,8 +11,8 @@ use store_adapter::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use store_adapter::memory::MemoryStore;
 use store_adapter::runtime::Env;
 use store_adapter::store::{
-    Bounds, Caps, Commit, LogInfo, LogState, LogStore, Op, Passed, Piece, Rewrite, Rewritten,
-    ShardInfo, Size, StoreError, StoreFuture, StoredBatch, Wanted, read_and_pass,
+    Bounds, Caps, Commit, FetchedBatch, LogInfo, LogState, LogStore, Op, Piece, ReadParams,
+    Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, fetch_by_reading,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::disk::Disk;
 
 /// Maximum jobs per group commit.
-const ROUND_MAX: usize = 64;
+const COMMIT_JOBS_MAX: usize = 64;
 /// Maximum delay of a read result, in microseconds.
 const READ_US_MAX: u64 = 20_000;
 
@@ -72,12 +72,12 @@ impl SlowStore {
     }
 
     /// Computes a result now, and returns it after a random delay.
-    fn late<'a, T: Send + 'a>(&'a self, answer: StoreFuture<'a, T>) -> StoreFuture<'a, T> {
+    fn delayed<'a, T: Send + 'a>(&'a self, result: StoreFuture<'a, T>) -> StoreFuture<'a, T> {
         Box::pin(async move {
-            let answer = answer.await;
+            let result = result.await;
             let us = self.env.random.next_u64() % READ_US_MAX;
             self.env.clock.sleep(Duration::from_micros(us)).await;
-            answer
+            result
         })
     }
 
@@ -100,8 +100,8 @@ struct Writer {
 impl Writer {
     async fn run(mut self, mut queue: mpsc::UnboundedReceiver<(u64, Job)>) {
         let mut jobs = Vec::new();
-        while queue.recv_many(&mut jobs, ROUND_MAX).await > 0 {
-            self.disk.point("store round", true).await;
+        while queue.recv_many(&mut jobs, COMMIT_JOBS_MAX).await > 0 {
+            self.disk.fault_point("store round", true).await;
             let mut outcomes = Vec::new();
             for (number, job) in jobs.drain(..) {
                 match job {
@@ -114,7 +114,7 @@ impl Writer {
                     }
                 }
             }
-            self.disk.point("store answers", false).await;
+            self.disk.fault_point("store answers", false).await;
             for (outcome, reply) in outcomes {
                 reply.send(outcome).unwrap_or_default();
             }
@@ -123,12 +123,13 @@ impl Writer {
 
     async fn group(&mut self, number: u64, ops: Vec<Op>) -> Result<(), StoreError> {
         let logs: Vec<LogId> = ops.iter().map(Op::log).collect();
-        let behind = |log: &LogId| self.failed.get(log).is_some_and(|last| number <= *last);
-        if logs.iter().any(behind) {
+        let follows_failure =
+            |log: &LogId| self.failed.get(log).is_some_and(|last| number <= *last);
+        if logs.iter().any(follows_failure) {
             return Err(StoreError::Uncertain { fenced: false });
         }
         let rate = self.disk.rates().fail_sync;
-        let (lost, unknown) = (self.disk.unlucky(rate), self.disk.unlucky(rate));
+        let (lost, unknown) = (self.disk.should_fail(rate), self.disk.should_fail(rate));
         let outcome = if lost {
             Err(StoreError::Uncertain { fenced: false })
         } else {
@@ -195,7 +196,7 @@ impl LogStore for SlowStore {
         max_bytes: usize,
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        self.late(self.inner.read(id, from, max_bytes, upto))
+        self.delayed(self.inner.read(id, from, max_bytes, upto))
     }
 
     fn read_within(
@@ -205,11 +206,11 @@ impl LogStore for SlowStore {
         max_bytes: usize,
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        self.late(self.inner.read_within(id, from, max_bytes, upto))
+        self.delayed(self.inner.read_within(id, from, max_bytes, upto))
     }
 
-    fn pass_on(&self, id: LogId, wanted: Wanted) -> StoreFuture<'_, Vec<Passed>> {
-        read_and_pass(self, id, wanted)
+    fn pass_on(&self, id: LogId, wanted: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {
+        fetch_by_reading(self, id, wanted)
     }
 
     fn find_time(
@@ -218,7 +219,7 @@ impl LogStore for SlowStore {
         from: i64,
         timestamp_ms: i64,
     ) -> StoreFuture<'_, Option<StoredBatch>> {
-        self.late(self.inner.find_time(id, from, timestamp_ms))
+        self.delayed(self.inner.find_time(id, from, timestamp_ms))
     }
 
     fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
@@ -239,7 +240,7 @@ impl LogStore for SlowStore {
 
     fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
         Box::pin(async move {
-            self.disk.point("store rewrites", true).await;
+            self.disk.fault_point("store rewrites", true).await;
             self.inner.rewrite(rewrite).await
         })
     }

@@ -33,15 +33,15 @@ impl PeerTransport for Transport {
             ))));
         };
         let net = self.net.clone();
-        let is_late = (is("verify") || is("add")) && net.unlucky(300);
+        let is_late = (is("verify") || is("add")) && net.should_fail(300);
         let late_ms = net
             .world
-            .below(self.script.approval_delay_ms * u64::from(is_late));
+            .below(self.script.verify_delay_ms * u64::from(is_late));
         let (reply, response) = oneshot::channel();
         let runtime = server.env.runtime.clone();
         let task = async move {
             net.delay(&server.env).await;
-            if net.unlucky(net.rates.lose_request) {
+            if net.should_fail(net.rates.lose_request) {
                 return;
             }
             let response = server.broker.serve_peer(&request).await;
@@ -50,7 +50,7 @@ impl PeerTransport for Transport {
                 server.env.clock.sleep(Duration::from_millis(late_ms)).await;
                 net.world.note(&format!("an approval is {late_ms} ms late"));
             }
-            if let Some(response) = response.filter(|_| !net.unlucky(net.rates.lose_answer)) {
+            if let Some(response) = response.filter(|_| !net.should_fail(net.rates.lose_response)) {
                 // The sender may have given up.
                 drop(reply.send(response));
             }

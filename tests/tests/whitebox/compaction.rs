@@ -20,8 +20,8 @@ use coordinator::machine::producer::ProducerEntry;
 use coordinator::volume::format::Restored;
 use gateway::admitted::Admitted;
 use gateway::partition::{
-    AppendError, CompactionPass, CompactionRules, Isolation, Lane, Marker, Opening, Partition,
-    PartitionDeps, PartitionSnapshot, RetentionRules, SnapshotFiles, UNPACKING_MAX,
+    AppendError, CompactionPass, CompactionRules, DECOMPRESSION_PERMITS_MIN, Isolation, Lane,
+    Marker, Partition, PartitionDeps, PartitionSnapshot, RetentionRules, SnapshotFiles, TxnStart,
     compact_together,
 };
 use parking_lot::Mutex;
@@ -35,9 +35,9 @@ use store_adapter::journal::{
     FlushPolicy, JournalConfig, JournalCounters, JournalStore, MemoryIndex,
 };
 use store_adapter::kv::{KvConfig, KvStore};
-use store_adapter::rebuild::each;
+use store_adapter::rebuild::for_each_record;
 use store_adapter::runtime::{BoxFuture, Clock, Env, Random, Runtime};
-use store_adapter::store::{LogStore, Passed};
+use store_adapter::store::{FetchedBatch, LogStore};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepHook, StepOutcome};
 use store_adapter::volume::{PosixVolume, Volume, VolumePath};
 use tempfile::TempDir;
@@ -56,8 +56,8 @@ const LOG: LogId = LogId {
 };
 const KEYS: u64 = 8;
 /// IDs of the transactional producers, and of those that are only idempotent.
-const IN_TXNS: [i64; 3] = [1, 2, 3];
-const ALONE: [i64; 2] = [11, 12];
+const TXN_PRODUCERS: [i64; 3] = [1, 2, 3];
+const IDEMPOTENT_PRODUCERS: [i64; 2] = [11, 12];
 
 /// A clock that only the history advances. `sleep` just yields.
 #[derive(Debug)]
@@ -116,9 +116,9 @@ impl Random for Seeded {
 
 /// Keeps the newest snapshot. Every write counts as durable.
 #[derive(Debug, Default)]
-struct Kept(Mutex<Option<PartitionSnapshot>>);
+struct MemorySnapshots(Mutex<Option<PartitionSnapshot>>);
 
-impl SnapshotFiles for Kept {
+impl SnapshotFiles for MemorySnapshots {
     fn read(&self, _log: LogId) -> BoxFuture<'_, Option<Restored>> {
         let restored = self.0.lock().clone().map(|snapshot| Restored {
             proofs: snapshot.image.last_batch.into_iter().collect(),
@@ -136,7 +136,7 @@ impl SnapshotFiles for Kept {
 #[derive(Debug, Default)]
 struct StopAt {
     armed: AtomicBool,
-    behind: bool,
+    after_step: bool,
     left: AtomicU64,
     stopped: AtomicBool,
     stops: Arc<Notify>,
@@ -151,7 +151,7 @@ impl StepHook for StopAt {
         } else if counts && self.left.fetch_sub(1, Ordering::SeqCst) == 0 {
             self.stopped.store(true, Ordering::SeqCst);
             self.stops.notify_one();
-            outcome = if self.behind {
+            outcome = if self.after_step {
                 StepOutcome::StopAfter
             } else {
                 StepOutcome::Stop
@@ -194,8 +194,8 @@ impl Stop {
         match self {
             Self::Memory(hook) => hook.armed.swap(false, Ordering::SeqCst),
             Self::Directory(gate) => {
-                let armed = !gate.has_come();
-                gate.go_on();
+                let armed = !gate.has_triggered();
+                gate.cancel_fault();
                 armed
             }
         }
@@ -232,9 +232,9 @@ fn copy(from: &Path, to: &Path) {
 
 /// The outcome of a record's transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Outcome {
     /// The record is committed or not transactional.
-    Stays,
+    Committed,
     Aborted,
     Open,
 }
@@ -246,12 +246,12 @@ struct Sent {
     key: Bytes,
     value: Option<Bytes>,
     producer: i64,
-    fate: Fate,
+    outcome: Outcome,
     /// When the first compaction pass after its append began.
-    looked_at: Option<i64>,
+    first_pass_ms: Option<i64>,
 }
 
-type Seen = (i64, Bytes, Option<Bytes>);
+type Consumed = (i64, Bytes, Option<Bytes>);
 
 #[derive(Debug, Clone, Default)]
 struct Producer {
@@ -266,16 +266,16 @@ struct Producer {
 
 /// Counts the cases that the histories exercised.
 #[derive(Debug, Default)]
-struct Tally {
+struct Coverage {
     passes: u64,
     crashes: u64,
-    records_gone: u64,
-    tombstones_gone: u64,
-    aborted_gone: u64,
-    markers_gone: u64,
+    records_removed: u64,
+    tombstones_removed: u64,
+    aborted_removed: u64,
+    markers_removed: u64,
     duplicates: u64,
     /// Producers whose state was rebuilt from the log without a snapshot.
-    from_the_log: u64,
+    rebuilt_producers: u64,
 }
 
 #[derive(Debug)]
@@ -283,7 +283,7 @@ struct History {
     rng: fastrand::Rng,
     disk: Disk,
     clock: Arc<HistoryClock>,
-    snapshots: Arc<Kept>,
+    snapshots: Arc<MemorySnapshots>,
     instance: u64,
     segment_bytes: u64,
     flush: FlushPolicy,
@@ -293,10 +293,10 @@ struct History {
     producers: BTreeMap<i64, Producer>,
     log_start: i64,
     /// Whether the snapshot is lost, so that producer state must be rebuilt from the log.
-    lost: bool,
+    snapshot_lost: bool,
     /// The partition's last producer state, high watermark and last stable offset.
-    known: (BTreeMap<ProducerId, ProducerEntry>, i64, i64),
-    tally: Tally,
+    expected_state: (BTreeMap<ProducerId, ProducerEntry>, i64, i64),
+    coverage: Coverage,
 }
 
 enum End {
@@ -305,22 +305,22 @@ enum End {
 }
 
 /// Prints the history's seed if the test panics.
-struct Announced(u64);
+struct PrintSeedOnPanic(u64);
 
-impl std::ops::AddAssign for Tally {
+impl std::ops::AddAssign for Coverage {
     fn add_assign(&mut self, one: Self) {
         self.passes += one.passes;
         self.crashes += one.crashes;
-        self.records_gone += one.records_gone;
-        self.tombstones_gone += one.tombstones_gone;
-        self.aborted_gone += one.aborted_gone;
-        self.markers_gone += one.markers_gone;
+        self.records_removed += one.records_removed;
+        self.tombstones_removed += one.tombstones_removed;
+        self.aborted_removed += one.aborted_removed;
+        self.markers_removed += one.markers_removed;
         self.duplicates += one.duplicates;
-        self.from_the_log += one.from_the_log;
+        self.rebuilt_producers += one.rebuilt_producers;
     }
 }
 
-impl Drop for Announced {
+impl Drop for PrintSeedOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             println!("FENCEPOST_COMPACTION_SEED={}", self.0);
@@ -330,24 +330,24 @@ impl Drop for Announced {
 
 /// Runs `count` histories, each on its own disk, and returns their totals. Returns `None` if the
 /// environment selects a single seed.
-fn play(count: u64, disk: impl Fn() -> Disk) -> Option<Tally> {
+fn run_histories(count: u64, disk: impl Fn() -> Disk) -> Option<Coverage> {
     let only = std::env::var("FENCEPOST_COMPACTION_SEED").ok();
     let only = only.map(|seed| seed.parse::<u64>().unwrap());
     let seeds = only.map_or(0..count, |seed| seed..seed + 1);
-    let mut all = Tally::default();
+    let mut all = Coverage::default();
     for seed in seeds {
-        let announced = Announced(seed);
+        let seed_guard = PrintSeedOnPanic(seed);
         all += run(seed, disk());
-        drop(announced);
+        drop(seed_guard);
     }
     tell(&format!("compaction: {all:?}"));
     only.is_none().then_some(all)
 }
 
 #[test]
-fn the_compacted_log_is_what_a_naive_model_says() {
+fn compacted_log_matches_the_model() {
     let disk = || Disk::Memory(MemoryVolume::new(), Arc::default());
-    let Some(all) = play(HISTORIES, disk) else {
+    let Some(all) = run_histories(HISTORIES, disk) else {
         return;
     };
     // Check that the histories exercised every case.
@@ -355,13 +355,13 @@ fn the_compacted_log_is_what_a_naive_model_says() {
         all.passes > HISTORIES && all.crashes > HISTORIES / 2,
         "{all:?}"
     );
-    assert!(all.records_gone > 10 * HISTORIES, "{all:?}");
+    assert!(all.records_removed > 10 * HISTORIES, "{all:?}");
     let rare = [
-        all.tombstones_gone,
-        all.aborted_gone,
-        all.markers_gone,
+        all.tombstones_removed,
+        all.aborted_removed,
+        all.markers_removed,
         all.duplicates,
-        all.from_the_log,
+        all.rebuilt_producers,
     ];
     assert!(
         rare.into_iter().all(|count| count > HISTORIES / 10),
@@ -370,15 +370,15 @@ fn the_compacted_log_is_what_a_naive_model_says() {
 }
 
 #[test]
-fn with_layout_kv_the_compacted_log_is_what_a_naive_model_says() {
+fn compacted_log_matches_the_model_with_layout_kv() {
     let count = std::env::var("FENCEPOST_COMPACTION_KV").ok();
     let count = count.map_or(KV_HISTORIES, |count| count.parse().unwrap());
     let disk = || Disk::Directory(tempfile::tempdir().unwrap());
-    let Some(all) = play(count, disk) else {
+    let Some(all) = run_histories(count, disk) else {
         return;
     };
     assert!(all.passes > count && all.crashes > count / 4, "{all:?}");
-    assert!(all.records_gone > 10 * count, "{all:?}");
+    assert!(all.records_removed > 10 * count, "{all:?}");
 }
 
 /// Files are rewritten once for all partitions that are due, however many share them.
@@ -387,7 +387,7 @@ fn partitions_that_share_files_are_compacted_together() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .unwrap();
-    runtime.block_on(together(runtime.handle(), 1 << 20));
+    runtime.block_on(compact_shared_files(runtime.handle(), 1 << 20));
 }
 
 /// The shared pass ends after a few keys, and each log is then read separately from there.
@@ -396,10 +396,10 @@ fn partitions_are_compacted_when_the_shared_pass_runs_out_of_memory() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .unwrap();
-    runtime.block_on(together(runtime.handle(), 1_200));
+    runtime.block_on(compact_shared_files(runtime.handle(), 1_200));
 }
 
-async fn together(handle: &tokio::runtime::Handle, budget: usize) {
+async fn compact_shared_files(handle: &tokio::runtime::Handle, budget: usize) {
     let env = Env {
         clock: Arc::new(HistoryClock(AtomicI64::new(1_000_000))),
         runtime: Arc::new(OneThread(handle.clone())),
@@ -419,7 +419,7 @@ async fn together(handle: &tokio::runtime::Handle, budget: usize) {
         instance: 1,
     };
     store.open_shard(SHARD, owner).await.unwrap();
-    let mut leds = Vec::new();
+    let mut leaders = Vec::new();
     for partition in 0..4 {
         let log = LogId { partition, ..LOG };
         store.create(log, "t", SHARD).await.unwrap();
@@ -428,8 +428,8 @@ async fn together(handle: &tokio::runtime::Handle, budget: usize) {
             Arc::clone(&store) as Arc<dyn LogStore>,
             Arc::default(),
         );
-        let led = Partition::open(log, "t".into(), LeaderEpoch(1), i64::MAX, deps).await;
-        leds.push(led.unwrap());
+        let leader = Partition::open(log, "t".into(), LeaderEpoch(1), i64::MAX, deps).await;
+        leaders.push(leader.unwrap());
     }
     for number in 0..20 {
         let record = Record {
@@ -444,8 +444,8 @@ async fn together(handle: &tokio::runtime::Handle, budget: usize) {
             timestamp_ms: 1_000,
             records: vec![record],
         };
-        for led in &leds {
-            send(led, &spec.build()).await.unwrap();
+        for leader in &leaders {
+            send(leader, &spec.build()).await.unwrap();
         }
     }
     let pass = CompactionPass {
@@ -461,13 +461,13 @@ async fn together(handle: &tokio::runtime::Handle, budget: usize) {
         may_seal: true,
         bytes_per_second: None,
     };
-    let mut told = Vec::new();
-    let each = leds.iter().map(Arc::clone);
-    compact_together(each, Arc::new(move |_| Some(pass)), &mut |led, done| {
-        told.push((led.id().partition, done.unwrap().unwrap().rewritten.upto));
+    let mut results = Vec::new();
+    let each = leaders.iter().map(Arc::clone);
+    compact_together(each, Arc::new(move |_| Some(pass)), &mut |leader, done| {
+        results.push((leader.id().partition, done.unwrap().unwrap().rewritten.upto));
     })
     .await;
-    assert_eq!(told, [(0, 19), (1, 19), (2, 19), (3, 19)]);
+    assert_eq!(results, [(0, 19), (1, 19), (2, 19), (3, 19)]);
     // Only reads of single logs are counted. Four of them would read each file four times.
     let bytes = counters.read_bytes.load(Ordering::SeqCst);
     assert_eq!(bytes < 4 * 20 * 300, budget == 1 << 20, "{bytes}");
@@ -484,15 +484,15 @@ async fn together(handle: &tokio::runtime::Handle, budget: usize) {
         written < u64::try_from(files).unwrap(),
         "{written} of {files}"
     );
-    for led in &leds {
-        let (seen, _) = read(led, Isolation::ReadUncommitted).await;
+    for leader in &leaders {
+        let (seen, _) = read(leader, Isolation::ReadUncommitted).await;
         let left: Vec<i64> = seen.iter().map(|seen| seen.0).collect();
         // The last batch is not compacted, so the record that only it supersedes is kept too.
         assert_eq!(left, [17, 18, 19]);
     }
 }
 
-fn deps(env: &Env, store: Arc<dyn LogStore>, snapshots: Arc<Kept>) -> PartitionDeps {
+fn deps(env: &Env, store: Arc<dyn LogStore>, snapshots: Arc<MemorySnapshots>) -> PartitionDeps {
     PartitionDeps {
         snapshot_pace: Arc::default(),
         lane: Lane::start(env, "lane").0,
@@ -504,11 +504,11 @@ fn deps(env: &Env, store: Arc<dyn LogStore>, snapshots: Arc<Kept>) -> PartitionD
         refusals: Arc::default(),
         repair: Arc::default(),
         space: None,
-        unpacking: Arc::new(Semaphore::new(UNPACKING_MAX)),
+        unpacking: Arc::new(Semaphore::new(DECOMPRESSION_PERMITS_MIN)),
     }
 }
 
-fn run(seed: u64, disk: Disk) -> Tally {
+fn run(seed: u64, disk: Disk) -> Coverage {
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut history = History {
         disk,
@@ -526,9 +526,9 @@ fn run(seed: u64, disk: Disk) -> Tally {
         markers: BTreeSet::new(),
         producers: BTreeMap::new(),
         log_start: 0,
-        lost: false,
-        known: (BTreeMap::new(), 0, 0),
-        tally: Tally::default(),
+        snapshot_lost: false,
+        expected_state: (BTreeMap::new(), 0, 0),
+        coverage: Coverage::default(),
         rng,
     };
     loop {
@@ -540,7 +540,7 @@ fn run(seed: u64, disk: Disk) -> Tally {
         // Dropping the runtime ends all tasks of the process.
         drop(runtime);
         match end {
-            End::Done => return history.tally,
+            End::Done => return history.coverage,
             End::Crashed => history.crashed(),
         }
     }
@@ -548,11 +548,11 @@ fn run(seed: u64, disk: Disk) -> Tally {
 
 impl History {
     fn crashed(&mut self) {
-        self.tally.crashes += 1;
+        self.coverage.crashes += 1;
         self.instance += 1;
         if self.rng.u8(..4) == 0 {
             *self.snapshots.0.lock() = None;
-            self.lost = true;
+            self.snapshot_lost = true;
         }
         let Disk::Memory(volume, index) = &mut self.disk else {
             return;
@@ -573,11 +573,11 @@ impl History {
             runtime: Arc::new(OneThread(handle.clone())),
             random: Arc::new(Seeded(Mutex::new(self.rng.fork()))),
         };
-        let behind = self.rng.bool();
+        let after_step = self.rng.bool();
         match &self.disk {
             Disk::Memory(volume, index) => {
                 let hook = Arc::new(StopAt {
-                    behind,
+                    after_step,
                     ..StopAt::default()
                 });
                 let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
@@ -609,7 +609,7 @@ impl History {
 
     async fn session(&mut self, handle: &tokio::runtime::Handle) -> End {
         let (env, store, stop) = self.process(handle);
-        let end = self.lives(&env, Arc::clone(&store), &stop).await;
+        let end = self.run_workload(&env, Arc::clone(&store), &stop).await;
         let Stop::Directory(gate) = &stop else {
             return end;
         };
@@ -631,19 +631,19 @@ impl History {
     }
 
     /// Runs random operations on the partition until the process crashes or the history ends.
-    async fn lives(&mut self, env: &Env, store: Arc<dyn LogStore>, stop: &Stop) -> End {
-        let led = self.lead(env, store).await;
-        self.check(&led, None).await;
+    async fn run_workload(&mut self, env: &Env, store: Arc<dyn LogStore>, stop: &Stop) -> End {
+        let leader = self.open_partition(env, store).await;
+        self.check(&leader, None).await;
         let mut left = self.rng.u32(10..60);
         // At most four processes crash, so every history ends.
         let mut crashes = self.instance < 5 && self.rng.u8(..4) > 0;
         while left > 0 || crashes {
             left = left.saturating_sub(1);
             match self.rng.u8(..20) {
-                0..=11 => self.append(&led).await,
-                12..=14 => self.end_txn(&led).await,
-                15 => self.trim(&led).await,
-                16 => self.repeat(&led).await,
+                0..=11 => self.append(&leader).await,
+                12..=14 => self.end_txn(&leader).await,
+                15 => self.trim(&leader).await,
+                16 => self.retry_last_batches(&leader).await,
                 17 => {
                     let ms = self.rng.i64(1..20_000);
                     self.clock.0.fetch_add(ms, Ordering::SeqCst);
@@ -655,7 +655,7 @@ impl History {
                     tokio::select! {
                         biased;
                         () = stop.stopped() => return End::Crashed,
-                        () = self.pass(&led) => {}
+                        () = self.pass(&leader) => {}
                     }
                     if stop.disarm() {
                         crashes &= left > 0;
@@ -667,11 +667,11 @@ impl History {
                 return End::Crashed;
             }
         }
-        self.pass(&led).await;
+        self.pass(&leader).await;
         End::Done
     }
 
-    async fn lead(&mut self, env: &Env, store: Arc<dyn LogStore>) -> Arc<Partition> {
+    async fn open_partition(&mut self, env: &Env, store: Arc<dyn LogStore>) -> Arc<Partition> {
         let owner = OwnerEpoch {
             assignment: 1,
             instance: self.instance,
@@ -681,23 +681,26 @@ impl History {
         store.create(LOG, "t", SHARD).await.unwrap();
         let deps = deps(env, store, Arc::clone(&self.snapshots));
         let epoch = LeaderEpoch(u32::try_from(self.instance).unwrap());
-        let led = Partition::open(LOG, "t".into(), epoch, i64::MAX, deps).await;
-        let led = led.unwrap();
-        if std::mem::take(&mut self.lost) {
-            self.check_log_alone(&led).await;
+        let leader = Partition::open(LOG, "t".into(), epoch, i64::MAX, deps).await;
+        let leader = leader.unwrap();
+        if std::mem::take(&mut self.snapshot_lost) {
+            self.check_state_rebuilt_from_log(&leader).await;
         } else {
             // Compaction must not change the recovered producer state.
-            assert_eq!(known(&led), self.known);
+            assert_eq!(producer_state(&leader), self.expected_state);
         }
-        led
+        leader
     }
 
     /// Checks the state rebuilt from a compacted log without a snapshot: the high watermark, the
     /// last stable offset, and the sequence and transaction state of each producer whose last batch
     /// was not trimmed.
-    async fn check_log_alone(&mut self, led: &Arc<Partition>) {
-        let (entries, high_watermark, last_stable) = known(led);
-        assert_eq!((high_watermark, last_stable), (self.known.1, self.known.2));
+    async fn check_state_rebuilt_from_log(&mut self, leader: &Arc<Partition>) {
+        let (entries, high_watermark, last_stable) = producer_state(leader);
+        assert_eq!(
+            (high_watermark, last_stable),
+            (self.expected_state.1, self.expected_state.2)
+        );
         for (id, producer) in &mut self.producers {
             let Some((spec, base)) = &producer.last else {
                 continue;
@@ -710,7 +713,7 @@ impl History {
                 continue;
             }
             let entry = &entries[&ProducerId(*id)];
-            let before = &self.known.0[&ProducerId(*id)];
+            let before = &self.expected_state.0[&ProducerId(*id)];
             assert_eq!(entry.epoch, ProducerEpoch(0));
             let last = Sequence(producer.next_sequence - 1);
             assert_eq!(entry.window.last_seq(), Some(last), "producer {id}");
@@ -722,33 +725,36 @@ impl History {
             // Retry the last batch, then send one after a sequence gap. Only a coordinator can
             // determine whether a copy of an aborted batch is a duplicate.
             if producer.in_txn || !producer.has_aborted {
-                assert_eq!(send(led, &spec.build()).await, Ok((*base, true)));
+                assert_eq!(send(leader, &spec.build()).await, Ok((*base, true)));
             }
             let gap = BatchSpec {
                 base_sequence: producer.next_sequence + 1,
                 ..spec.clone()
             };
-            let refused = send(led, &gap.build()).await;
-            assert_eq!(refused, Err(AppendError::OutOfOrderSequence));
+            let rejected = send(leader, &gap.build()).await;
+            assert_eq!(rejected, Err(AppendError::OutOfOrderSequence));
             if producer.txn_seq > 0 && !producer.in_txn {
                 // A repeated marker is not appended.
                 let again = marker(*id, producer.txn_seq, true);
-                let at = led.append_marker(again).outcome().await.unwrap();
+                let at = leader.append_marker(again).outcome().await.unwrap();
                 assert_eq!(at.base_offset, -1, "producer {id}");
             }
-            self.tally.from_the_log += 1;
+            self.coverage.rebuilt_producers += 1;
         }
-        assert_eq!(known(led), (entries, high_watermark, last_stable));
-        self.known = known(led);
+        assert_eq!(
+            producer_state(leader),
+            (entries, high_watermark, last_stable)
+        );
+        self.expected_state = producer_state(leader);
     }
 
-    async fn append(&mut self, led: &Arc<Partition>) {
+    async fn append(&mut self, leader: &Arc<Partition>) {
         let id = match self.rng.u8(..4) {
             0 => -1,
-            1 => ALONE[self.rng.usize(..ALONE.len())],
-            _ => IN_TXNS[self.rng.usize(..IN_TXNS.len())],
+            1 => IDEMPOTENT_PRODUCERS[self.rng.usize(..IDEMPOTENT_PRODUCERS.len())],
+            _ => TXN_PRODUCERS[self.rng.usize(..TXN_PRODUCERS.len())],
         };
-        let in_txn = IN_TXNS.contains(&id);
+        let in_txn = TXN_PRODUCERS.contains(&id);
         let producer = self.producers.entry(id).or_default();
         let records: Vec<Record> = (0..self.rng.usize(1..5))
             .map(|_| {
@@ -779,7 +785,7 @@ impl History {
         };
         producer.next_sequence += i32::try_from(records.len()).unwrap();
         producer.in_txn = in_txn;
-        let base = send(led, &spec.build()).await.unwrap().0;
+        let base = send(leader, &spec.build()).await.unwrap().0;
         producer.last = idempotent.then_some((spec, base));
         for (offset, record) in (base..).zip(records) {
             self.sent.push(Sent {
@@ -787,14 +793,18 @@ impl History {
                 key: record.key.unwrap(),
                 value: record.value,
                 producer: id,
-                fate: if in_txn { Fate::Open } else { Fate::Stays },
-                looked_at: None,
+                outcome: if in_txn {
+                    Outcome::Open
+                } else {
+                    Outcome::Committed
+                },
+                first_pass_ms: None,
             });
         }
-        self.known = known(led);
+        self.expected_state = producer_state(leader);
     }
 
-    async fn end_txn(&mut self, led: &Arc<Partition>) {
+    async fn end_txn(&mut self, leader: &Arc<Partition>) {
         let open = self
             .producers
             .iter_mut()
@@ -807,41 +817,47 @@ impl History {
         let commit = self.rng.u8(..3) > 0;
         producer.has_aborted = !commit;
         let marker = marker(*id, producer.txn_seq, commit);
-        let at = led.append_marker(marker).outcome().await.unwrap();
+        let at = leader.append_marker(marker).outcome().await.unwrap();
         self.markers.insert(at.base_offset);
         for sent in &mut self.sent {
-            if sent.producer == *id && sent.fate == Fate::Open {
-                sent.fate = if commit { Fate::Stays } else { Fate::Aborted };
+            if sent.producer == *id && sent.outcome == Outcome::Open {
+                sent.outcome = if commit {
+                    Outcome::Committed
+                } else {
+                    Outcome::Aborted
+                };
             }
         }
-        self.known = known(led);
+        self.expected_state = producer_state(leader);
     }
 
-    async fn trim(&mut self, led: &Arc<Partition>) {
-        let visible = led.visible();
+    async fn trim(&mut self, leader: &Arc<Partition>) {
+        let visible = leader.visible();
         if self.rng.u8(..3) > 0 || visible.last_stable <= visible.log_start {
             return;
         }
         let reach = visible.log_start..=visible.last_stable.min(visible.log_start + 20);
-        let start = led.delete_records(self.rng.i64(reach)).await.unwrap();
+        let start = leader.delete_records(self.rng.i64(reach)).await.unwrap();
         self.log_start = self.log_start.max(start);
         self.sent.retain(|sent| sent.offset >= start);
         self.markers = self.markers.split_off(&start);
-        self.known = known(led);
-        self.check(led, None).await;
+        self.expected_state = producer_state(leader);
+        self.check(leader, None).await;
     }
 
     /// Retries acknowledged batches. They must be duplicates even if compaction has removed them.
-    async fn repeat(&mut self, led: &Arc<Partition>) {
-        let alone = ALONE.iter().filter_map(|id| self.producers.get(id));
-        for (spec, base) in alone.filter_map(|producer| producer.last.as_ref()) {
-            assert_eq!(send(led, &spec.build()).await, Ok((*base, true)));
-            self.tally.duplicates += 1;
+    async fn retry_last_batches(&mut self, leader: &Arc<Partition>) {
+        let idempotent = IDEMPOTENT_PRODUCERS
+            .iter()
+            .filter_map(|id| self.producers.get(id));
+        for (spec, base) in idempotent.filter_map(|producer| producer.last.as_ref()) {
+            assert_eq!(send(leader, &spec.build()).await, Ok((*base, true)));
+            self.coverage.duplicates += 1;
         }
-        assert_eq!(known(led), self.known);
+        assert_eq!(producer_state(leader), self.expected_state);
     }
 
-    async fn pass(&mut self, led: &Arc<Partition>) {
+    async fn pass(&mut self, leader: &Arc<Partition>) {
         let whole = self.rng.u8(..4) > 0;
         let pass = CompactionPass {
             rules: CompactionRules {
@@ -864,26 +880,26 @@ impl History {
         };
         let now = self.clock.wall_ms();
         for sent in &mut self.sent {
-            sent.looked_at.get_or_insert(now);
+            sent.first_pass_ms.get_or_insert(now);
         }
-        let done = led.compact(pass).await.unwrap();
-        self.tally.passes += u64::from(done.is_some());
-        assert_eq!(known(led), self.known);
-        let swept = done.filter(|_| whole).map(|done| done.rewritten.upto);
-        self.check(led, swept).await;
+        let done = leader.compact(pass).await.unwrap();
+        self.coverage.passes += u64::from(done.is_some());
+        assert_eq!(producer_state(leader), self.expected_state);
+        let cleaned_upto = done.filter(|_| whole).map(|done| done.rewritten.upto);
+        self.check(leader, cleaned_upto).await;
     }
 
-    /// Compares what is read with what was sent. Below `swept` every key has one record.
-    async fn check(&mut self, led: &Arc<Partition>, swept: Option<i64>) {
-        let visible = led.visible();
+    /// Compares what is read with what was sent. Below `cleaned_upto` every key has one record.
+    async fn check(&mut self, leader: &Arc<Partition>, cleaned_upto: Option<i64>) {
+        let visible = leader.visible();
         assert_eq!(visible.log_start, self.log_start);
-        let open = self.sent.iter().find(|sent| sent.fate == Fate::Open);
+        let open = self.sent.iter().find(|sent| sent.outcome == Outcome::Open);
         assert_eq!(
             visible.last_stable,
             open.map_or(visible.high_watermark, |sent| sent.offset)
         );
-        let (all, markers) = read(led, Isolation::ReadUncommitted).await;
-        let (committed, _) = read(led, Isolation::ReadCommitted).await;
+        let (all, markers) = read(leader, Isolation::ReadUncommitted).await;
+        let (committed, _) = read(leader, Isolation::ReadCommitted).await;
         let sent: BTreeMap<i64, &Sent> = self.sent.iter().map(|sent| (sent.offset, sent)).collect();
         for (offset, key, value) in all.iter().chain(&committed) {
             let sent = sent
@@ -893,8 +909,8 @@ impl History {
         }
         for (offset, ..) in &committed {
             assert_eq!(
-                sent[offset].fate,
-                Fate::Stays,
+                sent[offset].outcome,
+                Outcome::Committed,
                 "offset {offset} is not committed"
             );
         }
@@ -909,9 +925,9 @@ impl History {
                 .iter()
                 .filter(|sent| sent.offset < visible.last_stable)
         };
-        let stays = || stable().filter(|sent| sent.fate == Fate::Stays);
+        let committed_records = || stable().filter(|sent| sent.outcome == Outcome::Committed);
         let mut newest: BTreeMap<&Bytes, &Sent> = BTreeMap::new();
-        for sent in stays() {
+        for sent in committed_records() {
             newest.insert(&sent.key, sent);
         }
         let now = self.clock.wall_ms();
@@ -925,22 +941,26 @@ impl History {
                 "the newest of {key:?}, {offset}, is gone"
             );
             // delete.retention.ms counts from the first compaction pass, not from the append.
-            let horizon = sent.looked_at.map(|at| at + self.delete_retention_ms);
+            let horizon = sent.first_pass_ms.map(|at| at + self.delete_retention_ms);
             assert!(
                 horizon.is_some_and(|horizon| now >= horizon),
                 "the tombstone {offset} went too soon"
             );
-            let older = stays().find(|older| older.key == *key && shown.contains(&older.offset));
+            let older = committed_records()
+                .find(|older| older.key == *key && shown.contains(&older.offset));
             assert!(
                 older.is_none(),
                 "{older:?} came back after tombstone {offset}"
             );
         }
-        if let Some(swept) = swept {
+        if let Some(cleaned_upto) = cleaned_upto {
             let mut keys = BTreeSet::new();
-            for (offset, key, _) in all.iter().take_while(|seen| seen.0 < swept) {
-                assert!(keys.insert(key), "{key:?} twice below {swept}, at {offset}");
-                assert_ne!(sent[offset].fate, Fate::Aborted, "offset {offset}");
+            for (offset, key, _) in all.iter().take_while(|seen| seen.0 < cleaned_upto) {
+                assert!(
+                    keys.insert(key),
+                    "{key:?} twice below {cleaned_upto}, at {offset}"
+                );
+                assert_ne!(sent[offset].outcome, Outcome::Aborted, "offset {offset}");
             }
         }
         let gone = |sent: &&Sent| !present.contains(&sent.offset);
@@ -948,16 +968,18 @@ impl History {
             u64::try_from(stable().filter(gone).filter(|sent| one(sent)).count()).unwrap()
         };
         let tombstones = newest.values().filter(|sent| gone(sent)).count();
-        let tally = &mut self.tally;
-        tally.records_gone = tally.records_gone.max(count(&|_| true));
-        tally.aborted_gone = tally
-            .aborted_gone
-            .max(count(&|sent| sent.fate == Fate::Aborted));
-        tally.tombstones_gone = tally
-            .tombstones_gone
+        let coverage = &mut self.coverage;
+        coverage.records_removed = coverage.records_removed.max(count(&|_| true));
+        coverage.aborted_removed = coverage
+            .aborted_removed
+            .max(count(&|sent| sent.outcome == Outcome::Aborted));
+        coverage.tombstones_removed = coverage
+            .tombstones_removed
             .max(u64::try_from(tombstones).unwrap());
         let markers = self.markers.len() - markers.len();
-        tally.markers_gone = tally.markers_gone.max(u64::try_from(markers).unwrap());
+        coverage.markers_removed = coverage
+            .markers_removed
+            .max(u64::try_from(markers).unwrap());
     }
 }
 
@@ -971,8 +993,8 @@ fn marker(id: i64, txn_seq: u64, commit: bool) -> Marker {
     }
 }
 
-fn known(led: &Partition) -> (BTreeMap<ProducerId, ProducerEntry>, i64, i64) {
-    let (visible, entries) = led.look(|producers| {
+fn producer_state(leader: &Partition) -> (BTreeMap<ProducerId, ProducerEntry>, i64, i64) {
+    let (visible, entries) = leader.with_producers(|producers| {
         let entries = producers.producers().map(|(id, entry)| (id, entry.clone()));
         entries.collect()
     });
@@ -980,25 +1002,25 @@ fn known(led: &Partition) -> (BTreeMap<ProducerId, ProducerEntry>, i64, i64) {
 }
 
 /// Appends a batch. Returns its base offset and whether it was a duplicate.
-async fn send(led: &Arc<Partition>, bytes: &Bytes) -> Result<(i64, bool), AppendError> {
+async fn send(leader: &Arc<Partition>, bytes: &Bytes) -> Result<(i64, bool), AppendError> {
     let batch = Batch::parse(bytes.clone()).unwrap();
-    let ticket = led.append_opening(&batch, Opening::Unverified, Admitted::default());
+    let ticket = leader.append_opening(&batch, TxnStart::Unverified, Admitted::default());
     let appended = ticket.outcome().await?;
     Ok((appended.base_offset, appended.duplicate_of.is_some()))
 }
 
 /// Reads the whole log as a consumer does, a few batches at a time. Returns the records and the
 /// offsets of the markers.
-async fn read(led: &Partition, isolation: Isolation) -> (Vec<Seen>, BTreeSet<i64>) {
+async fn read(leader: &Partition, isolation: Isolation) -> (Vec<Consumed>, BTreeSet<i64>) {
     let (mut seen, mut markers) = (Vec::new(), BTreeSet::new());
-    let mut next = led.visible().log_start;
-    while next < led.readable_end(isolation) {
-        let outcome = led.read(next, 700, isolation).await.unwrap();
+    let mut next = leader.visible().log_start;
+    while next < leader.readable_end(isolation) {
+        let outcome = leader.read(next, 700, isolation).await.unwrap();
         let aborted = outcome.aborted.unwrap_or_default();
         let mut aborted: BTreeSet<(i64, i64)> = aborted.iter().map(|(id, at)| (*at, *id)).collect();
         let mut hidden = BTreeSet::new();
         assert!(!outcome.batches.is_empty(), "nothing from {next} on");
-        for batch in outcome.batches.into_iter().filter_map(Passed::read) {
+        for batch in outcome.batches.into_iter().filter_map(FetchedBatch::read) {
             let header = BatchHeader::read(&batch.bytes).unwrap();
             assert_eq!(
                 (header.base_offset, header.last_offset()),
@@ -1021,7 +1043,7 @@ async fn read(led: &Partition, isolation: Isolation) -> (Vec<Seen>, BTreeSet<i64
                     hidden.remove(&header.producer_id.0);
                 }
             } else if !(header.is_transactional() && hidden.contains(&header.producer_id.0)) {
-                each(&batch.bytes, |record| {
+                for_each_record(&batch.bytes, |record| {
                     let offset = header.base_offset + i64::from(record.offset_delta);
                     if offset >= next {
                         let key = Bytes::copy_from_slice(record.key.unwrap());

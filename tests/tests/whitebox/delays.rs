@@ -25,7 +25,7 @@ use tests::raw::batch::{BatchSpec, Record};
 use tests::raw::txn::{self, Dialect, Session};
 use tests::raw::{RawClient, group, ops};
 
-use crate::admin_http::kit::ask;
+use crate::admin_http::kit::http_request;
 use tokio::sync::watch;
 
 /// Blocks syncs while it is closed, and counts the syncs of journal files.
@@ -75,29 +75,29 @@ async fn gated(dir: &tempfile::TempDir) -> (Gateway, Arc<Gate>) {
 
 /// A value of `/metrics`.
 async fn metric(gateway: &Gateway, name: &str) -> u64 {
-    let response = ask(&gateway.addresses().admin, "GET", "/metrics", None).await;
-    let answer = response.body;
-    let line = answer.lines().find(|line| line.starts_with(name));
-    let line = line.unwrap_or_else(|| panic!("no {name} in {answer}"));
+    let response = http_request(&gateway.addresses().admin, "GET", "/metrics", None).await;
+    let response = response.body;
+    let line = response.lines().find(|line| line.starts_with(name));
+    let line = line.unwrap_or_else(|| panic!("no {name} in {response}"));
     line.rsplit(' ').next().unwrap().parse().unwrap()
 }
 
 /// Sends a Heartbeat on each connection and waits until all are in flight. Every earlier request
 /// has then been ordered, and waits only for the disk.
-async fn all_ordered(gateway: &Gateway, clients: &mut [RawClient]) {
+async fn wait_until_ordered(gateway: &Gateway, clients: &mut [RawClient]) {
     for client in &mut *clients {
         let request = HeartbeatRequest::default();
         client.send(&request, 0).await.unwrap();
     }
-    under_way(gateway, "Heartbeat", clients.len() as u64).await;
+    wait_for_in_flight(gateway, "Heartbeat", clients.len() as u64).await;
 }
 
 /// Waits until `count` requests of `api` are in flight.
-async fn under_way(gateway: &Gateway, api: &str, count: u64) {
+async fn wait_for_in_flight(gateway: &Gateway, api: &str, count: u64) {
     let name = format!("fencepost_requests_inflight{{api=\"{api}\"}}");
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
+    let mut ticker = tokio::time::interval(Duration::from_millis(20));
     while metric(gateway, &name).await < count {
-        pace.tick().await;
+        ticker.tick().await;
     }
 }
 
@@ -116,12 +116,12 @@ async fn delete(client: &mut RawClient, timeout_ms: i32) -> Vec<(i16, i64)> {
         .with_timeout_ms(timeout_ms);
     let response = client.call(&request, 2).await.unwrap();
     let partitions = &response.topics[0].partitions;
-    let answers = partitions.iter().map(|p| (p.error_code, p.low_watermark));
-    answers.collect()
+    let results = partitions.iter().map(|p| (p.error_code, p.low_watermark));
+    results.collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn delete_records_is_answered_in_time_and_happens_all_the_same() {
+async fn delete_records_times_out_but_still_takes_effect() {
     let dir = tempfile::tempdir().unwrap();
     let (gateway, gate) = gated(&dir).await;
     let mut client = RawClient::connect(&gateway.addresses().kafka)
@@ -143,9 +143,9 @@ async fn delete_records_is_answered_in_time_and_happens_all_the_same() {
         assert_eq!(delete(&mut client, timeout_ms).await, [(7, -1); 2]);
     }
     gate.open.send_replace(true);
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
+    let mut ticker = tokio::time::interval(Duration::from_millis(20));
     let starts = loop {
-        pace.tick().await;
+        ticker.tick().await;
         let starts = ops::list_offsets(&mut client, "slow", 2, ops::EARLIEST).await;
         let starts = starts.unwrap();
         if starts != [0, 0] && starts.iter().all(|start| *start > 0) {
@@ -171,7 +171,7 @@ fn batch(producer_id: i64, base_sequence: i32) -> bytes::Bytes {
 /// Concurrent batches need at most two group commits. All batches that arrive during the first sync
 /// go into the second, however many clients sent them.
 #[tokio::test(flavor = "multi_thread")]
-async fn batches_that_come_while_the_disk_is_busy_share_a_sync() {
+async fn batches_arriving_during_a_sync_share_the_next_sync() {
     let dir = tempfile::tempdir().unwrap();
     let (gateway, gate) = gated(&dir).await;
     let address = &gateway.addresses().kafka;
@@ -194,12 +194,12 @@ async fn batches_that_come_while_the_disk_is_busy_share_a_sync() {
                 client.send(&request, 9).await.unwrap();
             }
         }
-        all_ordered(&gateway, &mut clients).await;
+        wait_until_ordered(&gateway, &mut clients).await;
         gate.open.send_replace(true);
         for client in &mut clients {
             for _ in 0..each {
-                let (_, answer) = client.receive::<ProduceRequest>(9).await.unwrap();
-                let partition = &answer.responses[0].partition_responses[0];
+                let (_, response) = client.receive::<ProduceRequest>(9).await.unwrap();
+                let partition = &response.responses[0].partition_responses[0];
                 assert_eq!(partition.error_code, 0);
             }
         }
@@ -210,7 +210,7 @@ async fn batches_that_come_while_the_disk_is_busy_share_a_sync() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commits_of_a_group_that_come_while_the_disk_is_busy_share_a_write() {
+async fn offset_commits_arriving_during_a_sync_share_a_write() {
     const WRITES: &str = "fencepost_offset_writes_total";
     let dir = tempfile::tempdir().unwrap();
     let (gateway, gate) = gated(&dir).await;
@@ -232,12 +232,12 @@ async fn commits_of_a_group_that_come_while_the_disk_is_busy_share_a_write() {
         let request = group::commit_request("g", ("", -1), "shared", &[(0, offset)]);
         client.send(&request, group::COMMIT_VERSION).await.unwrap();
     }
-    all_ordered(&gateway, &mut clients).await;
+    wait_until_ordered(&gateway, &mut clients).await;
     gate.open.send_replace(true);
     for client in &mut clients {
-        let answer = client.receive::<OffsetCommitRequest>(group::COMMIT_VERSION);
-        let (_, answer) = answer.await.unwrap();
-        assert_eq!(answer.topics[0].partitions[0].error_code, 0);
+        let response = client.receive::<OffsetCommitRequest>(group::COMMIT_VERSION);
+        let (_, response) = response.await.unwrap();
+        assert_eq!(response.topics[0].partitions[0].error_code, 0);
     }
     let written = metric(&gateway, WRITES).await - before;
     assert!((1..=2).contains(&written), "{written} writes");
@@ -249,7 +249,7 @@ fn text(text: &str) -> StrBytes {
 }
 
 /// A TxnOffsetCommit request for v5, which implicitly adds the group to the transaction.
-fn staging((pid, epoch): Session, offset: i64) -> TxnOffsetCommitRequest {
+fn txn_offset_commit((pid, epoch): Session, offset: i64) -> TxnOffsetCommitRequest {
     let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
     let topic = TxnOffsetCommitRequestTopic::default()
         .with_name(ops::topic_name("cut"))
@@ -263,7 +263,7 @@ fn staging((pid, epoch): Session, offset: i64) -> TxnOffsetCommitRequest {
 }
 
 /// Sends OffsetFetch with `require_stable`. Returns the error code and offset of partition 0.
-async fn stable(client: &mut RawClient) -> (i16, i64) {
+async fn fetch_stable_offset(client: &mut RawClient) -> (i16, i64) {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(ops::topic_name("cut"))
         .with_partition_indexes(vec![0]);
@@ -271,16 +271,16 @@ async fn stable(client: &mut RawClient) -> (i16, i64) {
         .with_group_id(GroupId(text("cut")))
         .with_topics(Some(vec![topic]))
         .with_require_stable(true);
-    let answer = client.call(&request, 7).await.unwrap();
-    let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    let response = client.call(&request, 7).await.unwrap();
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let mut partitions = partitions.map(|p| (p.error_code, p.committed_offset));
-    partitions.next().unwrap_or((answer.error_code, -1))
+    partitions.next().unwrap_or((response.error_code, -1))
 }
 
 /// A request that has been ordered completes even if its connection is lost. A transaction that is
 /// ended on another connection therefore includes it.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_lost_connection_staged_is_in_its_transaction() {
+async fn offset_staged_by_a_lost_connection_stays_in_its_transaction() {
     let dir = tempfile::tempdir().unwrap();
     let (gateway, gate) = gated(&dir).await;
     let connect = async || {
@@ -298,23 +298,23 @@ async fn what_a_lost_connection_staged_is_in_its_transaction() {
     let mut lost = connect().await;
     let request = ops::produce_request("cut", 0, batch(-1, -1));
     lost.send(&request, 9).await.unwrap();
-    lost.send(&staging(session, 8), 5).await.unwrap();
-    under_way(&gateway, "TxnOffsetCommit", 1).await;
+    lost.send(&txn_offset_commit(session, 8), 5).await.unwrap();
+    wait_for_in_flight(&gateway, "TxnOffsetCommit", 1).await;
     lost.reset().unwrap();
     // The Produce response hits the closed connection while TxnOffsetCommit waits for the disk.
     gate.journal_open.send_replace(true);
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
+    let mut ticker = tokio::time::interval(Duration::from_millis(20));
     for _ in 0..500 {
         if metric(&gateway, "fencepost_connections ").await <= 1 {
             break;
         }
-        pace.tick().await;
+        ticker.tick().await;
     }
     gate.open.send_replace(true);
 
     let staged = async {
-        while stable(&mut other).await.0 != 88 {
-            pace.tick().await;
+        while fetch_stable_offset(&mut other).await.0 != 88 {
+            ticker.tick().await;
         }
     };
     let staged = tokio::time::timeout(Duration::from_mins(1), staged).await;
@@ -326,9 +326,9 @@ async fn what_a_lost_connection_staged_is_in_its_transaction() {
             assert_eq!(ended.error_code, 0);
             break;
         }
-        pace.tick().await;
+        ticker.tick().await;
     }
-    assert_eq!(stable(&mut other).await, (0, 8));
+    assert_eq!(fetch_stable_offset(&mut other).await, (0, 8));
     drop(other);
     assert!(gateway.shutdown().await);
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 #[path = "../../blackbox/tests/wire/differences.rs"]
 mod differences;
 
-fn same(path: &str, generated: &str) {
+fn assert_golden(path: &str, generated: &str) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .unwrap()
@@ -40,7 +40,7 @@ fn protocol() {
         .unwrap();
     }
     topic_configs(&mut text);
-    same("docs/protocol.md", &text);
+    assert_golden("docs/protocol.md", &text);
 }
 
 /// The start of `docs/differences.md`.
@@ -103,7 +103,7 @@ fn differences_page() {
     }
     assert_eq!(sections.next(), None, "a section has no first difference");
     text.push_str(DIFFERENCES_OUTRO);
-    same("docs/differences.md", &text);
+    assert_golden("docs/differences.md", &text);
 }
 
 #[test]
@@ -112,12 +112,12 @@ fn compatibility() {
     let runs = if std::env::var_os("UPDATE_GOLDEN").is_some() {
         let runs = results::renewed().unwrap();
         let text = serde_json::to_string_pretty(&runs).unwrap();
-        same("docs/compatibility.json", &format!("{text}\n"));
+        assert_golden("docs/compatibility.json", &format!("{text}\n"));
         runs
     } else {
         results::shown().unwrap()
     };
-    same("docs/compatibility.md", &page::page(&runs));
+    assert_golden("docs/compatibility.md", &page::page(&runs));
     for suite in ALL {
         let run = runs.get(suite.id);
         let run = run.unwrap_or_else(|| panic!("{} has no run on the page", suite.id));
@@ -132,7 +132,7 @@ fn compatibility() {
 /// `LACKING` lists exactly the APIs that Kafka serves and Fencepost lacks, or has in older
 /// versions.
 #[test]
-fn apis_that_are_lacking() {
+fn unsupported_apis_are_listed() {
     use std::collections::BTreeMap;
 
     use tests::oracle::apis::{KAFKA_APIS, LACKING};
@@ -140,18 +140,18 @@ fn apis_that_are_lacking() {
         .into_iter()
         .map(|api| (api.key, *api.versions.end()))
         .collect();
-    let behind: Vec<i16> = KAFKA_APIS
+    let unsupported: Vec<i16> = KAFKA_APIS
         .iter()
         .filter(|(key, _, _, max)| served.get(key).is_none_or(|ours| ours < max))
         .map(|(key, ..)| *key)
         .collect();
     let listed: Vec<i16> = LACKING.iter().map(|(key, _)| *key).collect();
-    assert_eq!(behind, listed);
+    assert_eq!(unsupported, listed);
 }
 
 #[test]
 fn openapi() {
-    same("docs/openapi.json", &admin_api::document().unwrap());
+    assert_golden("docs/openapi.json", &admin_api::document().unwrap());
 }
 
 fn topic_configs(text: &mut String) {

@@ -7,9 +7,9 @@ use blackbox::{env_number, tell};
 use tests::cuts::{Plan, run};
 
 /// Disks that are tested in parallel, because each mostly waits.
-const LANES: u32 = 3;
+const PARALLEL_DISKS: u32 = 3;
 
-fn cut(store: &str) {
+fn run_power_cuts(store: &str) {
     let seed = env_number("POWER_CUTS_SEED", 1).unwrap();
     let plan = Plan {
         store: store.to_owned(),
@@ -19,7 +19,7 @@ fn cut(store: &str) {
     };
     let seeded = format!("{store} POWER_CUTS={} POWER_CUTS_SEED={seed}", plan.cuts);
     tell(&seeded);
-    let done = run(&plan, LANES).unwrap_or_else(|error| panic!("{store}: {error:?}"));
+    let done = run(&plan, PARALLEL_DISKS).unwrap_or_else(|error| panic!("{store}: {error:?}"));
     tell(&format!("{store} {done:?}"));
     assert_eq!(done.cuts, plan.cuts);
     assert!(done.promises > u64::from(plan.cuts), "{done:?}");
@@ -28,20 +28,20 @@ fn cut(store: &str) {
 
 #[test]
 #[ignore = "stage power-cuts: needs root"]
-fn the_journal_keeps_what_was_promised() {
-    cut("sled:");
+fn journal_keeps_acknowledged_writes() {
+    run_power_cuts("sled:");
 }
 
 #[test]
 #[ignore = "stage power-cuts: needs root"]
-fn layout_kv_keeps_what_was_promised() {
-    cut("sled:?layout=kv");
+fn layout_kv_keeps_acknowledged_writes() {
+    run_power_cuts("sled:?layout=kv");
 }
 
 /// Proves that the test can fail: it must detect acknowledged writes that were not synced.
 #[test]
 #[ignore = "stage power-cuts: needs root"]
-fn what_is_not_synced_is_missed() {
+fn loss_of_unsynced_writes_is_detected() {
     let plan = Plan {
         store: "sled:".to_owned(),
         settings: vec!["flush.policy=os".to_owned()],

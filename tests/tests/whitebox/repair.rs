@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gateway::admitted::Admitted;
 use gateway::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
-use gateway::boot::{BootConfig, Outside, Running};
+use gateway::boot::{BootConfig, BootDeps, Running};
 use gateway::broker::{Broker, NewTopic, NoPeers};
 use gateway::turns::Turns;
 use store_adapter::journal::MemoryIndex;
@@ -55,7 +55,7 @@ async fn start_on(volume: MemoryVolume, shards: u32) -> Running {
         shards,
         ..lone::config()
     };
-    let outside = Outside {
+    let outside = BootDeps {
         volume: Arc::new(volume),
         host: Arc::new(ProcHost),
         identity: Arc::new(MemoryIdentity::default()),
@@ -102,10 +102,10 @@ async fn produce(broker: &Arc<Broker>, topic: &str, sequence: i32) -> (i16, i64)
     let staged = broker
         .call(&context, ApiRequest::Produce(Box::new(request)))
         .await;
-    let Staged::Later(answer) = staged else {
+    let Staged::Later(pending) = staged else {
         panic!("{staged:?}");
     };
-    let ApiResponse::Produce(response) = answer.await else {
+    let ApiResponse::Produce(response) = pending.await else {
         panic!("another answer");
     };
     let partition = &response.responses[0].partition_responses[0];
@@ -113,10 +113,10 @@ async fn produce(broker: &Arc<Broker>, topic: &str, sequence: i32) -> (i16, i64)
 }
 
 /// Retries until the batch is accepted. Every error must be retriable.
-async fn until_taken(broker: &Arc<Broker>, topic: &str, sequence: i32) -> i64 {
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
+async fn produce_with_retry(broker: &Arc<Broker>, topic: &str, sequence: i32) -> i64 {
+    let mut ticker = tokio::time::interval(Duration::from_millis(20));
     for _ in 0..2000 {
-        pace.tick().await;
+        ticker.tick().await;
         let (code, base) = produce(broker, topic, sequence).await;
         if code == 0 {
             return base;
@@ -127,7 +127,7 @@ async fn until_taken(broker: &Arc<Broker>, topic: &str, sequence: i32) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partition_that_was_made_on_a_full_disk_opens_when_there_is_space() {
+async fn partition_created_on_a_full_disk_opens_once_space_is_free() {
     let faults = Arc::new(Faults::default());
     let running = start(&faults).await;
     let broker = &running.broker;
@@ -140,20 +140,20 @@ async fn a_partition_that_was_made_on_a_full_disk_opens_when_there_is_space() {
     assert_eq!((condition.partitions, condition.offline), (2, 1));
     assert!(condition.example.unwrap().starts_with("made-0: "));
     faults.full.store(false, Ordering::SeqCst);
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
+    let mut ticker = tokio::time::interval(Duration::from_millis(20));
     while broker.condition().offline > 0 {
-        pace.tick().await;
+        ticker.tick().await;
     }
     // A batch that was in flight after the rejected one must not take its offset.
     assert_eq!(produce(broker, "made", 1).await.0, 6);
-    assert_eq!(until_taken(broker, "made", 0).await, 0);
-    assert_eq!(until_taken(broker, "made", 1).await, 1);
-    assert_eq!(until_taken(broker, "before", 0).await, 0);
+    assert_eq!(produce_with_retry(broker, "made", 0).await, 0);
+    assert_eq!(produce_with_retry(broker, "made", 1).await, 1);
+    assert_eq!(produce_with_retry(broker, "before", 0).await, 0);
     running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shard_that_went_offline_opens_again_with_what_it_acknowledged() {
+async fn offline_shard_reopens_with_its_acknowledged_records() {
     let faults = Arc::new(Faults::default());
     let running = start(&faults).await;
     let broker = &running.broker;
@@ -163,15 +163,15 @@ async fn a_shard_that_went_offline_opens_again_with_what_it_acknowledged() {
     }
     faults.broken.store(true, Ordering::SeqCst);
     assert_eq!(produce(broker, "one", 1).await.0, 7);
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
+    let mut ticker = tokio::time::interval(Duration::from_millis(20));
     while broker.condition().closed.is_empty() {
-        pace.tick().await;
+        ticker.tick().await;
     }
     let (code, _) = produce(broker, "two", 1).await;
     assert!([7, 56].contains(&code), "{code}");
     faults.broken.store(false, Ordering::SeqCst);
     for topic in ["one", "two"] {
-        assert_eq!(until_taken(broker, topic, 1).await, 1);
+        assert_eq!(produce_with_retry(broker, topic, 1).await, 1);
     }
     let condition = broker.condition();
     assert_eq!((condition.offline, condition.closed.len()), (0, 0));
@@ -190,7 +190,7 @@ fn shards_of(running: &Running) -> Vec<(String, u32)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_shard_does_not_keep_the_others_from_starting() {
+async fn corrupt_shard_does_not_block_startup_of_other_shards() {
     for name in ["seals.json", "newest.json"] {
         let volume = MemoryVolume::new();
         let running = start_on(volume.clone(), 2).await;
@@ -229,10 +229,10 @@ async fn a_damaged_shard_does_not_keep_the_others_from_starting() {
         let condition = running.broker.condition();
         assert_eq!((condition.shards, condition.closed.len()), (2, 1));
         assert!(condition.closed[0].contains(path.as_str()), "{condition:?}");
-        let damage = running.node.damage();
-        assert_eq!(damage.len(), 1);
-        assert_eq!(damage[0].path, path.as_str());
-        let copy = damage[0].copy.as_ref().unwrap();
+        let corruption = running.node.corrupt_files();
+        assert_eq!(corruption.len(), 1);
+        assert_eq!(corruption[0].path, path.as_str());
+        let copy = corruption[0].copy.as_ref().unwrap();
         let copy = copy
             .split('/')
             .fold(VolumePath::root(), |dir, name| dir.join(name));

@@ -213,7 +213,7 @@ on!(s3, Product::Minio);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "stage stores: needs PostgreSQL"]
-async fn a_database_that_went_back_in_time_takes_the_shard_offline() {
+async fn database_rollback_takes_the_shard_offline() {
     let server = Server::start(Product::Postgres).unwrap();
     let harness = OnServer::new(server.url("back")).await;
     let world = World::with_log(&harness).await;
@@ -238,15 +238,15 @@ async fn a_shard_is_offline_for_as_long_as_a_commit_hangs() {
     let world = World::with_log(&harness).await;
     proxy.arm(TOPIC, Fault::Stall);
     assert!(world.submit(LOG, 0, &batch(0)).await.is_err());
-    let mut pace = tokio::time::interval(Duration::from_millis(500));
-    pace.tick().await;
+    let mut ticker = tokio::time::interval(Duration::from_millis(500));
+    ticker.tick().await;
     for _ in 0..8 {
-        pace.tick().await;
+        ticker.tick().await;
         assert!(world.store.check_shard(ShardId(0)).is_err());
     }
     proxy.release().await;
     while world.store.check_shard(ShardId(0)).is_err() {
-        pace.tick().await;
+        ticker.tick().await;
     }
     assert_eq!(world.store.bounds(LOG).unwrap().end, 1);
 }

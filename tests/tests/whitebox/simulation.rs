@@ -67,7 +67,7 @@ fn seeds_hold_part_3() {
 
 /// The slice of the simulation that the default tier runs.
 #[test]
-fn the_first_seeds_hold_and_repeat_their_events() {
+fn first_seeds_pass_and_are_deterministic() {
     // Every kind of plan, see `plan.rs`.
     for seed in (0..12).chain(scenario::TRIO_SEEDS.take(1)) {
         let (one, two) = (scenario::run(seed), scenario::run(seed));
@@ -92,7 +92,7 @@ mod planted {
     use super::{LOG_SEEDS, SEEDS, scenario};
 
     /// The number of seeds within which `fault` must be detected.
-    fn within(fault: Fault) -> u64 {
+    fn seed_limit(fault: Fault) -> u64 {
         match fault {
             Fault::WindowBeforeCommit
             | Fault::DuplicateEarly
@@ -108,10 +108,10 @@ mod planted {
 
     /// Plants `fault` on this thread, which runs one simulation at a time, and searches for a seed
     /// that detects it.
-    fn is_found(fault: Fault) {
+    fn assert_detected(fault: Fault) {
         assert!(Fault::ALL.contains(&fault));
         plant(Some(fault));
-        let seeds = within(fault);
+        let seeds = seed_limit(fault);
         let found = (0..seeds).find(|seed| !scenario::run(*seed).violations.is_empty());
         plant(None);
         assert!(found.is_some(), "no seed below {seeds} finds {fault:?}");
@@ -139,156 +139,156 @@ mod planted {
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn offset_before_durable() {
-        is_found(Fault::OffsetBeforeDurable);
+        assert_detected(Fault::OffsetBeforeDurable);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn offsets_not_read() {
-        is_found(Fault::OffsetsNotRead);
+        assert_detected(Fault::OffsetsNotRead);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn window_before_commit() {
-        is_found(Fault::WindowBeforeCommit);
+        assert_detected(Fault::WindowBeforeCommit);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn duplicate_early() {
-        is_found(Fault::DuplicateEarly);
+        assert_detected(Fault::DuplicateEarly);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn no_claim_check() {
-        is_found(Fault::NoClaimCheck);
+        assert_detected(Fault::NoClaimCheck);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn no_second_sweep() {
-        is_found(Fault::NoSecondSweep);
+        assert_detected(Fault::NoSecondSweep);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn snapshot_unchecked() {
-        is_found(Fault::SnapshotUnchecked);
+        assert_detected(Fault::SnapshotUnchecked);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn directory_not_synced() {
-        is_found(Fault::DirectoryNotSynced);
+        assert_detected(Fault::DirectoryNotSynced);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn tail_not_synced() {
-        is_found(Fault::TailNotSynced);
+        assert_detected(Fault::TailNotSynced);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn draft_not_synced() {
-        is_found(Fault::DraftNotSynced);
+        assert_detected(Fault::DraftNotSynced);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn joined_not_whole() {
-        is_found(Fault::JoinedNotWhole);
+        assert_detected(Fault::JoinedNotWhole);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn block_before_durable() {
-        is_found(Fault::BlockBeforeDurable);
+        assert_detected(Fault::BlockBeforeDurable);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn window_not_replayed() {
-        is_found(Fault::WindowNotReplayed);
+        assert_detected(Fault::WindowNotReplayed);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn rejoin_without_abort() {
-        is_found(Fault::RejoinWithoutAbort);
+        assert_detected(Fault::RejoinWithoutAbort);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn not_verified() {
-        is_found(Fault::NotVerified);
+        assert_detected(Fault::NotVerified);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn prepare_before_durable() {
-        is_found(Fault::PrepareBeforeDurable);
+        assert_detected(Fault::PrepareBeforeDurable);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn marker_repeated() {
-        is_found(Fault::MarkerRepeated);
+        assert_detected(Fault::MarkerRepeated);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn staged_in_memory() {
-        is_found(Fault::StagedInMemory);
+        assert_detected(Fault::StagedInMemory);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn fence_judges_markers() {
-        is_found(Fault::FenceJudgesMarkers);
+        assert_detected(Fault::FenceJudgesMarkers);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn owed_dropped() {
-        is_found(Fault::OwedDropped);
+        assert_detected(Fault::OwedDropped);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn newest_not_kept() {
-        is_found(Fault::NewestNotKept);
+        assert_detected(Fault::NewestNotKept);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn gate_left_out() {
-        is_found(Fault::GateLeftOut);
+        assert_detected(Fault::GateLeftOut);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn unread_shown() {
-        is_found(Fault::UnreadShown);
+        assert_detected(Fault::UnreadShown);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn owed_not_shown() {
-        is_found(Fault::OwedNotShown);
+        assert_detected(Fault::OwedNotShown);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn sync_before_durable() {
-        is_found(Fault::SyncBeforeDurable);
+        assert_detected(Fault::SyncBeforeDurable);
     }
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn others_not_asked() {
-        is_found(Fault::OthersNotAsked);
+        assert_detected(Fault::OthersNotAsked);
     }
 }

@@ -76,16 +76,16 @@ async fn filled_on(dir: &Path, kv: bool) -> (Gateway, PathBuf) {
 }
 
 #[tokio::test]
-async fn a_stopped_store_is_checked_dumped_and_exported_and_not_changed() {
+async fn stopped_store_is_checked_dumped_and_exported_read_only() {
     let dir = tempfile::tempdir().unwrap();
     let (mut gateway, data_dir) = filled(dir.path()).await;
     for verb in [&["check"][..], &["dump"], &["export", "orders"]] {
-        let refused = store(&data_dir, verb);
-        assert_eq!(refused.status.code(), Some(1));
-        let said = text(&refused.stderr);
+        let rejected = store(&data_dir, verb);
+        assert_eq!(rejected.status.code(), Some(1));
+        let stderr = text(&rejected.stderr);
         assert!(
-            said.contains("broker 0") && said.contains("--live"),
-            "{said}"
+            stderr.contains("broker 0") && stderr.contains("--live"),
+            "{stderr}"
         );
         assert!(
             store(&data_dir, &[verb, &["--live"]].concat())
@@ -170,7 +170,7 @@ async fn transaction(client: &mut RawClient, id: &'static str, end: Option<bool>
 }
 
 #[tokio::test]
-async fn an_export_tells_what_became_of_transactions() {
+async fn export_reports_transaction_outcomes() {
     let dir = tempfile::tempdir().unwrap();
     let (mut gateway, data_dir) = filled(dir.path()).await;
     let mut client = RawClient::connect(gateway.address()).await.unwrap();
@@ -180,7 +180,7 @@ async fn an_export_tells_what_became_of_transactions() {
     transaction(&mut client, "counts", Some(true)).await;
     gateway.process().kill().unwrap();
     let exported = lines(&store(&data_dir, &["export", "orders", "--from", "5"]));
-    let told: Vec<_> = exported
+    let outcomes: Vec<_> = exported
         .iter()
         .map(|one| (one["value"].as_str(), one["transaction"].as_str()))
         .collect();
@@ -191,8 +191,8 @@ async fn an_export_tells_what_became_of_transactions() {
         ("counts", "committed"),
     ];
     assert_eq!(
-        told,
-        expected.map(|(value, fate)| (Some(value), Some(fate)))
+        outcomes,
+        expected.map(|(value, outcome)| (Some(value), Some(outcome)))
     );
     assert!(exported[0]["producerId"].is_i64());
     let values = |output: &Output| {
@@ -223,15 +223,15 @@ async fn an_export_tells_what_became_of_transactions() {
     let unsure = store(&data_dir, &arguments);
     assert_eq!(unsure.status.code(), Some(1));
     assert_eq!(values(&unsure).len(), 6);
-    let said = text(&unsure.stderr);
+    let stderr = text(&unsure.stderr);
     assert!(
-        said.contains("outcome of the transaction is unreadable"),
-        "{said}"
+        stderr.contains("outcome of the transaction is unreadable"),
+        "{stderr}"
     );
 }
 
 /// Flips a bit in the batch with offsets 2 and 3 of `orders`. Returns the file's path.
-fn damage(data_dir: &Path) -> PathBuf {
+fn corrupt_batch(data_dir: &Path) -> PathBuf {
     let journal = data_dir.join("__store/shard-0/journal");
     let files = std::fs::read_dir(&journal).unwrap();
     let file = files.map(|entry| entry.unwrap().path()).find(|path| {
@@ -247,16 +247,16 @@ fn damage(data_dir: &Path) -> PathBuf {
 }
 
 #[tokio::test]
-async fn damage_is_found_with_its_path_and_the_rest_is_shown() {
+async fn corruption_is_reported_by_path_and_the_rest_is_exported() {
     let dir = tempfile::tempdir().unwrap();
     let (mut gateway, data_dir) = filled(dir.path()).await;
     gateway.stop().unwrap();
-    let file = damage(&data_dir);
+    let file = corrupt_batch(&data_dir);
     let found = store(&data_dir, &["check", "--deep"]);
     assert_eq!(found.status.code(), Some(1));
-    let said = text(&found.stderr);
+    let stderr = text(&found.stderr);
     let name = file.file_name().unwrap().to_str().unwrap();
-    assert!(said.contains(name), "{said}");
+    assert!(stderr.contains(name), "{stderr}");
     assert_eq!(lines(&store(&data_dir, &["export", "other"])).len(), 1);
     assert_hole(&data_dir, "orders-0");
     let part = ["export", "orders", "--upto", "2"];
@@ -275,9 +275,9 @@ fn assert_hole(data_dir: &Path, name: &str) {
     ] {
         let shown = store(data_dir, arguments);
         assert_eq!(shown.status.code(), Some(1));
-        let said = text(&shown.stderr);
-        assert!(said.contains(name), "{said}");
-        assert!(said.contains("offsets 2 to 3"), "{said}");
+        let stderr = text(&shown.stderr);
+        assert!(stderr.contains(name), "{stderr}");
+        assert!(stderr.contains("offsets 2 to 3"), "{stderr}");
         let printed = text(&shown.stdout);
         let lines = printed.lines();
         let lines = lines.map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -287,11 +287,11 @@ fn assert_hole(data_dir: &Path, name: &str) {
 }
 
 #[tokio::test]
-async fn what_is_left_of_a_log_that_is_offline_is_shown() {
+async fn readable_part_of_an_offline_log_is_exported() {
     let dir = tempfile::tempdir().unwrap();
     let (mut gateway, data_dir) = filled(dir.path()).await;
     gateway.process().kill().unwrap();
-    damage(&data_dir);
+    corrupt_batch(&data_dir);
     assert_hole(&data_dir, "orders-0");
     let part = ["export", "orders", "--upto", "2"];
     assert_eq!(lines(&store(&data_dir, &part)).len(), 2);
@@ -299,14 +299,14 @@ async fn what_is_left_of_a_log_that_is_offline_is_shown() {
 }
 
 /// Whether this process ignores SIGHUP, as it does under `nohup`.
-fn ignores_hang_up() -> bool {
+fn ignores_sighup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     u64::from_str_radix(mask.unwrap().trim(), 16).unwrap() & 1 != 0
 }
 
 #[tokio::test]
-async fn databases_of_kv_are_read_too() {
+async fn layout_kv_databases_are_readable() {
     let dir = tempfile::tempdir().unwrap();
     let data_dir = dir.path().join("data");
     let options = GatewayOptions {
@@ -325,12 +325,12 @@ async fn databases_of_kv_are_read_too() {
         produce(&mut client, "small", &[&large]).await;
     }
     for arguments in [&["check"][..], &["check", "--live"]] {
-        let refused = store(&data_dir, arguments);
-        assert_eq!(refused.status.code(), Some(1));
-        let said = text(&refused.stderr);
+        let rejected = store(&data_dir, arguments);
+        assert_eq!(rejected.status.code(), Some(1));
+        let stderr = text(&rejected.stderr);
         assert!(
-            said.contains("--live is not supported with layout=kv"),
-            "{said}"
+            stderr.contains("--live is not supported with layout=kv"),
+            "{stderr}"
         );
     }
     gateway.stop().unwrap();
@@ -345,8 +345,8 @@ async fn databases_of_kv_are_read_too() {
     };
     let checked = kv(&["check", "--deep"]);
     assert!(checked.status.success(), "{}", text(&checked.stderr));
-    let said = text(&checked.stdout);
-    assert!(said.contains("1 logs, every batch read\n"), "{said}");
+    let stderr = text(&checked.stdout);
+    assert!(stderr.contains("1 logs, every batch read\n"), "{stderr}");
     let exported = lines(&kv(&["export", "small"]));
     assert_eq!(exported.len(), 4);
     assert_eq!(
@@ -360,7 +360,7 @@ async fn databases_of_kv_are_read_too() {
     assert!(unknown.contains("was not found in this store"), "{unknown}");
     assert_eq!(tree(&data_dir), before);
     for signal in ["TERM", "INT", "HUP", "KILL"] {
-        if signal == "HUP" && ignores_hang_up() {
+        if signal == "HUP" && ignores_sighup() {
             // The child would inherit that, and keep running.
             continue;
         }
@@ -397,19 +397,19 @@ async fn databases_of_kv_are_read_too() {
     std::fs::remove_file(data_dir.join("__store/shard-0/kv/rounds")).unwrap();
     let checked = kv(&["check"]);
     assert_eq!(checked.status.code(), Some(1));
-    let said = text(&checked.stderr);
+    let stderr = text(&checked.stderr);
     assert!(
-        said.contains("shard-0/kv/rounds: the file is missing"),
-        "{said}"
+        stderr.contains("shard-0/kv/rounds: the file is missing"),
+        "{stderr}"
     );
     for verb in ["export", "dump"] {
-        let refused = kv(&[verb, "small"]);
-        assert_eq!(refused.status.code(), Some(1));
-        let said = text(&refused.stderr);
-        assert!(said.contains("failed to read these shards"), "{said}");
+        let rejected = kv(&[verb, "small"]);
+        assert_eq!(rejected.status.code(), Some(1));
+        let stderr = text(&rejected.stderr);
+        assert!(stderr.contains("failed to read these shards"), "{stderr}");
         assert!(
-            said.contains("__store/shard-0") && !said.contains("was not found"),
-            "{said}"
+            stderr.contains("__store/shard-0") && !stderr.contains("was not found"),
+            "{stderr}"
         );
     }
     assert_eq!(tree(&scratch), []);
@@ -417,7 +417,7 @@ async fn databases_of_kv_are_read_too() {
 }
 
 #[tokio::test]
-async fn a_log_that_lost_its_end_is_found() {
+async fn check_detects_a_truncated_log() {
     let dir = tempfile::tempdir().unwrap();
     let (mut gateway, data_dir) = filled(dir.path()).await;
     gateway.stop().unwrap();
@@ -434,18 +434,18 @@ async fn a_log_that_lost_its_end_is_found() {
     journal.unwrap().set_len(at).unwrap();
     let checked = store(&data_dir, &["check"]);
     assert_eq!(checked.status.code(), Some(1));
-    let said = text(&checked.stderr);
+    let stderr = text(&checked.stderr);
     assert!(
-        said.contains("orders/0/producer-state.snapshot: "),
-        "{said}"
+        stderr.contains("orders/0/producer-state.snapshot: "),
+        "{stderr}"
     );
     assert!(
-        said.contains("records at the end of the log are lost"),
-        "{said}"
+        stderr.contains("records at the end of the log are lost"),
+        "{stderr}"
     );
 }
 
-/// Replaces `from` with `to` in a file. Updates the checksum only if `with_sum` is set.
+/// Replaces `from` with `to` in a file. Updates the checksum only if `with_checksum` is set.
 fn rewrite(path: &Path, from: &str, to: &str, with_sum: bool) {
     let file = std::fs::read(path).unwrap();
     let content = text(file.trim_ascii_end());
@@ -453,7 +453,7 @@ fn rewrite(path: &Path, from: &str, to: &str, with_sum: bool) {
     assert_ne!(changed, content);
     let mut bytes = changed.clone().into_bytes();
     if with_sum {
-        bytes = store_adapter::volume::sum::with_sum(&bytes).to_vec();
+        bytes = store_adapter::volume::sum::with_checksum(&bytes).to_vec();
     } else {
         bytes.extend(&file[content.len()..]);
     }
@@ -461,7 +461,7 @@ fn rewrite(path: &Path, from: &str, to: &str, with_sum: bool) {
 }
 
 #[tokio::test]
-async fn a_manifest_that_is_damaged_or_tells_of_more_is_found() {
+async fn check_detects_a_corrupt_or_inconsistent_manifest() {
     for kv in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let (mut gateway, data_dir) = filled_on(dir.path(), kv).await;
@@ -501,19 +501,19 @@ async fn a_manifest_that_is_damaged_or_tells_of_more_is_found() {
             rewrite(&manifest, from, to, with_sum);
             let checked = store(&data_dir, &["check"]);
             assert_eq!(checked.status.code(), Some(1), "{from} {to}");
-            let said = text(&checked.stderr);
-            assert!(said.contains("\norders/0/manifest.json: "), "{said}");
-            assert!(said.contains(expected), "{said}");
-            assert!(said.contains("problems found: 1"), "{said}");
+            let stderr = text(&checked.stderr);
+            assert!(stderr.contains("\norders/0/manifest.json: "), "{stderr}");
+            assert!(stderr.contains(expected), "{stderr}");
+            assert!(stderr.contains("problems found: 1"), "{stderr}");
             std::fs::write(&manifest, &whole).unwrap();
         }
         // A manifest whose log is missing.
         let lost = data_dir.join("orders/7");
         std::fs::create_dir(&lost).unwrap();
         std::fs::write(lost.join("manifest.json"), &whole).unwrap();
-        let said = text(&store(&data_dir, &["check"]).stderr);
-        assert!(said.contains("\norders/7/manifest.json: the log of orders-7"));
-        assert!(said.contains("problems found: 1"), "{said}");
+        let stderr = text(&store(&data_dir, &["check"]).stderr);
+        assert!(stderr.contains("\norders/7/manifest.json: the log of orders-7"));
+        assert!(stderr.contains("problems found: 1"), "{stderr}");
         std::fs::remove_dir_all(&lost).unwrap();
         // A manifest of an earlier topic with the same name.
         let id = text(&whole);
@@ -524,21 +524,23 @@ async fn a_manifest_that_is_damaged_or_tells_of_more_is_found() {
             let path = data_dir.join("orders/0").join(name);
             rewrite(&path, "\"version\":1", "\"version\":2", false);
             let checked = store(&data_dir, &["check"]);
-            let said = text(&checked.stderr);
-            assert!(said.contains(&format!("orders/0/{name}: ")), "{said}");
+            let stderr = text(&checked.stderr);
+            assert!(stderr.contains(&format!("orders/0/{name}: ")), "{stderr}");
         }
     }
 }
 
 /// Commits an offset for a group, and initializes a transactional ID twice.
-async fn coordinated(client: &mut RawClient) {
+async fn create_coordinator_state(client: &mut RawClient) {
     // Coordinators load after the broker is ready. This loop also starts the first session.
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
+    let mut ticker = tokio::time::interval(Duration::from_millis(20));
     for _ in 0..3000 {
-        if offset(client).await != 14 && session(client, Some("payments")).await != 14 {
+        if offset_fetch(client).await != 14
+            && init_producer_id(client, Some("payments")).await != 14
+        {
             break;
         }
-        pace.tick().await;
+        ticker.tick().await;
     }
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(1);
     let topic = OffsetCommitRequestTopic::default()
@@ -550,11 +552,11 @@ async fn coordinated(client: &mut RawClient) {
         .with_topics(vec![topic]);
     let committed = client.call(&request, 8).await.unwrap();
     assert_eq!(committed.topics[0].partitions[0].error_code, 0);
-    assert_eq!(session(client, Some("payments")).await, 0);
+    assert_eq!(init_producer_id(client, Some("payments")).await, 0);
 }
 
 /// Sends InitProducerId and returns the error code.
-async fn session(client: &mut RawClient, id: Option<&'static str>) -> i16 {
+async fn init_producer_id(client: &mut RawClient, id: Option<&'static str>) -> i16 {
     let id = id.map(|id| TransactionalId(StrBytes::from_static_str(id)));
     let request = InitProducerIdRequest::default()
         .with_transactional_id(id)
@@ -563,7 +565,7 @@ async fn session(client: &mut RawClient, id: Option<&'static str>) -> i16 {
 }
 
 /// Sends OffsetFetch and returns the group's error code.
-async fn offset(client: &mut RawClient) -> i16 {
+async fn offset_fetch(client: &mut RawClient) -> i16 {
     let group = OffsetFetchRequestGroup::default()
         .with_group_id(GroupId(StrBytes::from_static_str("readers")));
     let request = OffsetFetchRequest::default().with_groups(vec![group]);
@@ -571,7 +573,7 @@ async fn offset(client: &mut RawClient) -> i16 {
 }
 
 /// Whether a broker on a copy of the data directory reports corruption or fails to start.
-async fn broker_says_damaged(data_dir: &Path, options: &GatewayOptions) -> bool {
+async fn broker_reports_corruption(data_dir: &Path, options: &GatewayOptions) -> bool {
     let dir = tempfile::tempdir().unwrap();
     let copy = dir.path().join("data");
     for (path, content) in tree(data_dir) {
@@ -584,43 +586,43 @@ async fn broker_says_damaged(data_dir: &Path, options: &GatewayOptions) -> bool 
     };
     // Some files are loaded after startup. Wait until requests succeed or corruption is reported.
     let mut client = RawClient::connect(gateway.address()).await.unwrap();
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
-    let damaged = |gateway: &Gateway| gateway.counter("fencepost_damaged_files").unwrap() > 0;
-    let (mut waits, mut said) = (true, false);
+    let mut ticker = tokio::time::interval(Duration::from_millis(20));
+    let is_corrupt = |gateway: &Gateway| gateway.counter("fencepost_damaged_files").unwrap() > 0;
+    let (mut loading, mut reported) = (true, false);
     for _ in 0..3000 {
         let codes = [
-            session(&mut client, Some("payments")).await,
-            session(&mut client, None).await,
-            offset(&mut client).await,
+            init_producer_id(&mut client, Some("payments")).await,
+            init_producer_id(&mut client, None).await,
+            offset_fetch(&mut client).await,
         ];
-        waits = codes.iter().any(|code| [14, 15, 51].contains(code));
-        said = damaged(&gateway);
-        if said || !waits {
+        loading = codes.iter().any(|code| [14, 15, 51].contains(code));
+        reported = is_corrupt(&gateway);
+        if reported || !loading {
             break;
         }
-        pace.tick().await;
+        ticker.tick().await;
     }
-    assert!(said || !waits, "still loading after a minute");
+    assert!(reported || !loading, "still loading after a minute");
     gateway.stop().unwrap();
-    said
+    reported
 }
 
 #[tokio::test]
-async fn check_and_the_broker_agree_on_what_is_damaged() {
+async fn check_and_the_broker_agree_on_corruption() {
     let seed: u64 = std::env::var("MUTATIONS_SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("MUTATIONS_SEED={seed}");
     let mut random = fastrand::Rng::with_seed(seed);
-    let (mut harms, mut found) = (0, 0);
+    let (mut corruptions, mut found) = (0, 0);
     for kv in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let (mut gateway, data_dir) = filled_on(dir.path(), kv).await;
         let mut client = RawClient::connect(gateway.address()).await.unwrap();
-        coordinated(&mut client).await;
+        create_coordinator_state(&mut client).await;
         // A second process takes over what the first one wrote.
         gateway.stop().unwrap();
         gateway.restart().unwrap();
         let mut client = RawClient::connect(gateway.address()).await.unwrap();
-        coordinated(&mut client).await;
+        create_coordinator_state(&mut client).await;
         gateway.stop().unwrap();
         let options = GatewayOptions {
             overrides: gateway.options().overrides.clone(),
@@ -629,7 +631,7 @@ async fn check_and_the_broker_agree_on_what_is_damaged() {
         };
         let whole = store(&data_dir, &["check"]);
         assert!(whole.status.success(), "{}", text(&whole.stderr));
-        assert!(!broker_says_damaged(&data_dir, &options).await);
+        assert!(!broker_reports_corruption(&data_dir, &options).await);
         for (path, content) in tree(&data_dir) {
             let name = path.strip_prefix(&data_dir).unwrap().display().to_string();
             // Skip the index, which is rebuilt, and empty files. Sample the 100 similar owner
@@ -647,41 +649,41 @@ async fn check_and_the_broker_agree_on_what_is_damaged() {
             flipped[bit / 8] ^= 1 << (bit % 8);
             let half = content[..content.len() / 2].to_vec();
             let other = [Some(Vec::new()), Some(half), Some(flipped)];
-            for harm in [None, other[random.usize(..3)].clone()] {
-                match &harm {
+            for replacement in [None, other[random.usize(..3)].clone()] {
+                match &replacement {
                     None => std::fs::remove_file(&path).unwrap(),
                     Some(bytes) => std::fs::write(&path, bytes).unwrap(),
                 }
-                let what = harm.map(|bytes| bytes.len());
+                let what = replacement.map(|bytes| bytes.len());
                 let checked = store(&data_dir, &["check"]);
-                let of_check = checked.status.code() == Some(1);
-                let of_broker = broker_says_damaged(&data_dir, &options).await;
-                let said = text(&checked.stderr);
+                let check_detected = checked.status.code() == Some(1);
+                let broker_detected = broker_reports_corruption(&data_dir, &options).await;
+                let stderr = text(&checked.stderr);
                 // In journals and databases, `check` may read more than startup does.
-                let more = of_check && name.starts_with("__store/");
+                let more = check_detected && name.starts_with("__store/");
                 assert!(
-                    of_check == of_broker || more,
-                    "{name} of {} bytes with {what:?}, kv: {kv}: the broker says {of_broker}, \
-                     check {of_check}: {said}",
+                    check_detected == broker_detected || more,
+                    "{name} of {} bytes with {what:?}, kv: {kv}: the broker says {broker_detected}, \
+                     check {check_detected}: {stderr}",
                     content.len()
                 );
-                harms += 1;
-                found += u32::from(of_check);
+                corruptions += 1;
+                found += u32::from(check_detected);
                 std::fs::write(&path, &content).unwrap();
             }
         }
     }
-    println!("{harms} harms, {found} found");
-    assert!(harms >= 40 && found >= 20, "{harms}, {found}");
+    println!("{corruptions} harms, {found} found");
+    assert!(corruptions >= 40 && found >= 20, "{corruptions}, {found}");
 }
 
 #[test]
-fn where_no_store_is_nothing_is_made() {
+fn check_creates_nothing_without_a_store() {
     let dir = tempfile::tempdir().unwrap();
     let missing = dir.path().join("missing");
     for data_dir in [dir.path(), &missing] {
-        let refused = store(data_dir, &["check"]);
-        assert_eq!(refused.status.code(), Some(1));
+        let rejected = store(data_dir, &["check"]);
+        assert_eq!(rejected.status.code(), Some(1));
     }
     assert!(!missing.exists());
     assert_eq!(tree(dir.path()), []);

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::machine::txn::{
-    AddClass, Added, EndTxn, InitProducerId, Named, Session, TxnError, TxnState,
+    AddClass, Added, EndTxn, InitProducerId, RequestedPartition, Session, TxnError, TxnState,
 };
 use coordinator::volume::format::{Extra, MarkerQueueFile, TopicPartitionsEntry, encode};
-use coordinator::volume::layout::Place;
+use coordinator::volume::layout::StateFile;
 use futures_util::FutureExt;
 use gateway::admitted::Admitted;
 use gateway::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
-use gateway::boot::{BootConfig, Outside, Running};
+use gateway::boot::{BootConfig, BootDeps, Running};
 use gateway::broker::{BrokerConfig, NewTopic, NoPeers};
 use gateway::partition::{Isolation, Partition};
 use gateway::turns::Turns;
@@ -26,7 +26,7 @@ use store_adapter::ids::{BrokerId, ProducerEpoch, ProducerId};
 use store_adapter::journal::MemoryIndex;
 use store_adapter::local::{FixedHost, MemoryIdentity};
 use store_adapter::runtime::{BoxFuture, Clock, Env};
-use store_adapter::store::{Passed, StoredBatch};
+use store_adapter::store::{FetchedBatch, StoredBatch};
 use store_adapter::volume::memory::{Step, StepFault, StepHook, StepOutcome};
 use store_adapter::volume::{MemoryVolume, Volume, VolumePath};
 use tests::lone;
@@ -36,16 +36,16 @@ use tokio::sync::{Notify, watch};
 
 /// Faults injected into the volume of one process.
 #[derive(Debug, Default)]
-struct Steps {
+struct VolumeFaults {
     /// The process is dead: none of its further steps take effect.
     dead: AtomicBool,
     /// Journal files can't be written.
-    no_journal: AtomicBool,
+    journal_fails: AtomicBool,
     /// Group slots can't be taken over.
-    no_groups: AtomicBool,
-    /// While `counts` is set, the process dies after this many more write steps.
+    group_claims_fail: AtomicBool,
+    /// While `crash_armed` is set, the process dies after this many more write steps.
     dies_at: AtomicI64,
-    counts: AtomicBool,
+    crash_armed: AtomicBool,
     /// Notified when the process dies at that step.
     died: Notify,
     /// The number of write steps on fence files.
@@ -56,10 +56,10 @@ struct Steps {
     held: AtomicU32,
 }
 
-impl StepHook for Steps {
+impl StepHook for VolumeFaults {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let path = step.path.as_str();
-        if self.counts.load(Ordering::SeqCst)
+        if self.crash_armed.load(Ordering::SeqCst)
             && step.op.changes()
             && self.dies_at.fetch_sub(1, Ordering::SeqCst) == 0
         {
@@ -68,9 +68,9 @@ impl StepHook for Steps {
         }
         let outcome = if self.dead.load(Ordering::SeqCst) {
             StepOutcome::Stop
-        } else if self.no_journal.load(Ordering::SeqCst)
+        } else if self.journal_fails.load(Ordering::SeqCst)
             && path.rsplit_once('.').is_some_and(|(_, end)| end == "log")
-            || self.no_groups.load(Ordering::SeqCst) && path.contains("owners/group-slot-")
+            || self.group_claims_fail.load(Ordering::SeqCst) && path.contains("owners/group-slot-")
         {
             StepOutcome::Fail(StepFault::Io)
         } else {
@@ -80,16 +80,16 @@ impl StepHook for Steps {
             self.fences.fetch_add(1, Ordering::SeqCst);
         }
         let (mut stalled, path) = (self.stalled.subscribe(), path.to_owned());
-        let goes_on = move |below: &Option<String>| {
+        let may_proceed = move |below: &Option<String>| {
             below
                 .as_ref()
                 .is_none_or(|below| !path.contains(below.as_str()))
         };
-        let held = !goes_on(&stalled.borrow());
+        let held = !may_proceed(&stalled.borrow());
         self.held.fetch_add(u32::from(held), Ordering::SeqCst);
         Box::pin(async move {
             // A step that is never released waits forever.
-            drop(stalled.wait_for(goes_on).await);
+            drop(stalled.wait_for(may_proceed).await);
             outcome
         })
     }
@@ -97,32 +97,32 @@ impl StepHook for Steps {
 
 /// A clock so slow that no request to the coordinator times out.
 #[derive(Debug)]
-struct Patient(Arc<dyn Clock>);
+struct SlowClock(Arc<dyn Clock>);
 
-const SLOWER: u32 = 1_000;
+const SLOWDOWN: u32 = 1_000;
 
-impl Clock for Patient {
+impl Clock for SlowClock {
     fn wall_ms(&self) -> i64 {
         self.0.wall_ms()
     }
 
     fn monotonic(&self) -> Duration {
-        self.0.monotonic() / SLOWER
+        self.0.monotonic() / SLOWDOWN
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        self.0.sleep(duration.saturating_mul(SLOWER))
+        self.0.sleep(duration.saturating_mul(SLOWDOWN))
     }
 }
 
 /// A clock whose wall time a test can move forward.
 #[derive(Debug)]
-struct Ahead {
+struct SkewedClock {
     clock: Arc<dyn Clock>,
     by_ms: AtomicI64,
 }
 
-impl Clock for Ahead {
+impl Clock for SkewedClock {
     fn wall_ms(&self) -> i64 {
         self.clock.wall_ms() + self.by_ms.load(Ordering::SeqCst)
     }
@@ -146,7 +146,7 @@ struct Site {
 /// One run of the broker.
 struct Process {
     running: Running,
-    steps: Arc<Steps>,
+    faults: Arc<VolumeFaults>,
 }
 
 impl Site {
@@ -163,21 +163,25 @@ impl Site {
     }
 
     async fn start_with(&self, change: impl FnOnce(&mut BrokerConfig)) -> Process {
-        self.start_on(Steps::default(), change).await
+        self.start_on(VolumeFaults::default(), change).await
     }
 
-    async fn start_on(&self, steps: Steps, change: impl FnOnce(&mut BrokerConfig)) -> Process {
-        self.start_in(Env::real(), steps, change).await
+    async fn start_on(
+        &self,
+        faults: VolumeFaults,
+        change: impl FnOnce(&mut BrokerConfig),
+    ) -> Process {
+        self.start_in(Env::real(), faults, change).await
     }
 
     async fn start_in(
         &self,
         env: Env,
-        steps: Steps,
+        faults: VolumeFaults,
         change: impl FnOnce(&mut BrokerConfig),
     ) -> Process {
         let pid = self.processes.fetch_add(1, Ordering::SeqCst) + 1;
-        let steps = Arc::new(steps);
+        let faults = Arc::new(faults);
         let host = FixedHost {
             name: "one".to_owned(),
             boot_id: "boot".to_owned(),
@@ -185,8 +189,8 @@ impl Site {
             start_time: u64::from(pid),
             running: Vec::new(),
         };
-        let hook: Arc<dyn StepHook> = steps.clone();
-        let outside = Outside {
+        let hook: Arc<dyn StepHook> = faults.clone();
+        let outside = BootDeps {
             volume: Arc::new(self.volume.mount(hook, None)),
             host: Arc::new(host),
             identity: self.identity.clone(),
@@ -196,9 +200,9 @@ impl Site {
         let mut config = config();
         change(&mut config.broker);
         let running = Running::start(env, outside, config).await.unwrap();
-        let process = Process { running, steps };
+        let process = Process { running, faults };
         process
-            .until(|p| p.running.broker.txns().slots_loading() == 0)
+            .wait_until(|p| p.running.broker.txns().slots_loading() == 0)
             .await;
         process
     }
@@ -214,22 +218,22 @@ fn config() -> BootConfig {
     config
 }
 
-const IMPLICIT: i16 = 12;
+const IMPLICIT_ADD_VERSION: i16 = 12;
 
 impl Process {
     /// kill -9.
     fn kill(self) {
-        self.steps.dead.store(true, Ordering::SeqCst);
+        self.faults.dead.store(true, Ordering::SeqCst);
     }
 
     /// Polls until the condition holds.
-    async fn until(&self, is: impl Fn(&Self) -> bool) {
-        let mut pace = tokio::time::interval(Duration::from_millis(5));
+    async fn wait_until(&self, condition: impl Fn(&Self) -> bool) {
+        let mut ticker = tokio::time::interval(Duration::from_millis(5));
         for _ in 0..12_000 {
-            if is(self) {
+            if condition(self) {
                 return;
             }
-            pace.tick().await;
+            ticker.tick().await;
         }
         panic!("it never comes");
     }
@@ -260,13 +264,13 @@ impl Process {
             client: None,
         };
         let txns = self.running.broker.txns();
-        settled(async || txns.init_producer_id(id, &request).await).await
+        with_retries(async || txns.init_producer_id(id, &request).await).await
     }
 
     async fn add(&self, id: &str, session: Session, topics: &[&str]) -> Result<Added, TxnError> {
-        let named: Vec<Named> = topics
+        let named: Vec<RequestedPartition> = topics
             .iter()
-            .map(|topic| Named {
+            .map(|topic| RequestedPartition {
                 topic: (*topic).into(),
                 topic_id: Some(self.partition(topic).id().topic),
                 partition: 0,
@@ -274,14 +278,14 @@ impl Process {
             .collect();
         let class = AddClass::Client(3);
         let txns = self.running.broker.txns();
-        settled(async || txns.add_partitions(id, session, &named, class, None).await).await
+        with_retries(async || txns.add_partitions(id, session, &named, class, None).await).await
     }
 
     async fn add_group(&self, id: &str, session: Session, group: &str) -> Result<Added, TxnError> {
         let class = AddClass::Client(3);
         let txns = self.running.broker.txns();
         let group: Arc<str> = group.into();
-        settled(async || txns.add_groups(id, session, &group, class, None).await).await
+        with_retries(async || txns.add_groups(id, session, &group, class, None).await).await
     }
 
     async fn end(
@@ -291,7 +295,7 @@ impl Process {
         session: Session,
         commit: bool,
     ) -> Result<Option<Session>, TxnError> {
-        settled(async || self.end_once(id, version, session, commit).await).await
+        with_retries(async || self.end_once(id, version, session, commit).await).await
     }
 
     async fn end_once(
@@ -324,9 +328,9 @@ impl Process {
         topic: &str,
         batch: (Session, i32),
     ) -> (i16, i64) {
-        let mut pace = tokio::time::interval(Duration::from_millis(50));
+        let mut ticker = tokio::time::interval(Duration::from_millis(50));
         for _ in 0..600 {
-            pace.tick().await;
+            ticker.tick().await;
             let sent = self.produce_once(version, id, topic, batch).await;
             if ![19, 51].contains(&sent.0) {
                 return sent;
@@ -343,11 +347,11 @@ impl Process {
         batch: (Session, i32),
     ) -> (i16, i64) {
         let context = context(version);
-        produced(self.order(&context, id, topic, batch).await).await
+        produce_result(self.submit_produce(&context, id, topic, batch).await).await
     }
 
     /// Runs the first, ordered stage of a Produce request with one record.
-    async fn order(
+    async fn submit_produce(
         &self,
         context: &RequestContext,
         id: Option<&str>,
@@ -371,29 +375,29 @@ impl Process {
 }
 
 /// Calls the coordinator, and retries on retriable errors.
-async fn settled<T>(ask: impl AsyncFn() -> Result<T, TxnError>) -> Result<T, TxnError> {
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+async fn with_retries<T>(request: impl AsyncFn() -> Result<T, TxnError>) -> Result<T, TxnError> {
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..600 {
-        pace.tick().await;
-        match ask().await {
+        ticker.tick().await;
+        match request().await {
             Err(
                 TxnError::ConcurrentTransactions
                 | TxnError::CoordinatorLoading
                 | TxnError::CoordinatorNotAvailable
                 | TxnError::NotCoordinator,
             ) => {}
-            answer => return answer,
+            outcome => return outcome,
         }
     }
     panic!("the coordinator still asks for a retry");
 }
 
 /// The error code and base offset of the request's only batch.
-async fn produced(staged: Staged<ApiResponse>) -> (i16, i64) {
-    let Staged::Later(answer) = staged else {
+async fn produce_result(staged: Staged<ApiResponse>) -> (i16, i64) {
+    let Staged::Later(pending) = staged else {
         panic!("{staged:?}");
     };
-    let ApiResponse::Produce(response) = answer.await else {
+    let ApiResponse::Produce(response) = pending.await else {
         panic!("another answer");
     };
     let partition = &response.responses[0].partition_responses[0];
@@ -432,82 +436,90 @@ fn at_epoch(session: Session, epoch: i16) -> Session {
 }
 
 /// High watermark and last stable offset.
-fn ends(led: &Partition) -> (i64, i64) {
-    let visible = led.visible();
+fn watermarks(leader: &Partition) -> (i64, i64) {
+    let visible = leader.visible();
     (visible.high_watermark, visible.last_stable)
 }
 
 /// The offset, outcome and transaction number of every marker in the log.
-async fn markers(led: &Partition) -> Vec<(i64, bool, Option<u64>)> {
-    let read = led.read(0, 1 << 20, Isolation::ReadUncommitted).await;
+async fn markers(leader: &Partition) -> Vec<(i64, bool, Option<u64>)> {
+    let read = leader.read(0, 1 << 20, Isolation::ReadUncommitted).await;
     let read = read.unwrap();
     let marker = |batch: StoredBatch| {
         let marker = EndTxnMarker::read(&batch.bytes)?;
         Some((batch.base_offset, marker.commit, marker.txn_seq))
     };
-    let batches = read.batches.into_iter().filter_map(Passed::read);
+    let batches = read.batches.into_iter().filter_map(FetchedBatch::read);
     batches.filter_map(marker).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_first_batch_below_v12_must_be_of_the_transaction() {
+async fn first_batch_below_v12_is_verified_with_the_coordinator() {
     let site = Site::new();
     let one = site.start().await;
     let (a, b) = (one.create("a").await, one.create("b").await);
-    let me = one.init("tx").await.unwrap();
+    let producer = one.init("tx").await.unwrap();
     // No transaction is open. As in Kafka, the error depends on the version: `INVALID_TXN_STATE
     // (48)` or `TRANSACTION_ABORTABLE (120)`.
     for (version, code) in [(9, 48), (10, 48), (11, 120)] {
-        let sent = one.produce(version, Some("tx"), "a", (me, 0)).await;
+        let sent = one.produce(version, Some("tx"), "a", (producer, 0)).await;
         assert_eq!(sent, (code, -1), "v{version}");
     }
     // A wrong producer ID or transactional ID gets `INVALID_PRODUCER_ID_MAPPING (49)`, and a wrong
     // epoch gets `INVALID_PRODUCER_EPOCH (47)`.
-    let other = session(me.pid.0 + 1, 0);
+    let other = session(producer.pid.0 + 1, 0);
     assert_eq!(one.produce(9, Some("tx"), "a", (other, 0)).await.0, 49);
-    assert_eq!(one.produce(9, Some("none"), "a", (me, 0)).await.0, 49);
+    assert_eq!(one.produce(9, Some("none"), "a", (producer, 0)).await.0, 49);
     assert_eq!(
-        one.produce(9, Some("tx"), "a", (at_epoch(me, 1), 0))
+        one.produce(9, Some("tx"), "a", (at_epoch(producer, 1), 0))
             .await
             .0,
         47
     );
     // The rejected batches were not appended.
-    assert_eq!(ends(&a), (0, 0));
-    assert_eq!(one.add("tx", me, &["a"]).await, Ok(Added::InTxn(1)));
-    assert_eq!(one.produce(9, Some("tx"), "a", (me, 0)).await, (0, 0));
-    assert_eq!(one.produce(9, Some("tx"), "a", (me, 1)).await, (0, 1));
-    assert_eq!(one.produce(9, Some("tx"), "b", (me, 0)).await, (48, -1));
+    assert_eq!(watermarks(&a), (0, 0));
+    assert_eq!(one.add("tx", producer, &["a"]).await, Ok(Added::InTxn(1)));
+    assert_eq!(one.produce(9, Some("tx"), "a", (producer, 0)).await, (0, 0));
+    assert_eq!(one.produce(9, Some("tx"), "a", (producer, 1)).await, (0, 1));
+    assert_eq!(
+        one.produce(9, Some("tx"), "b", (producer, 0)).await,
+        (48, -1)
+    );
     // While its transaction is open, the producer's non-transactional batches are rejected.
-    assert_eq!(one.produce(9, None, "a", (me, 2)).await.0, 48);
-    assert_eq!((ends(&a), ends(&b)), ((2, 0), (0, 0)));
+    assert_eq!(one.produce(9, None, "a", (producer, 2)).await.0, 48);
+    assert_eq!((watermarks(&a), watermarks(&b)), ((2, 0), (0, 0)));
     // Below EndTxn v5, the marker has the same epoch as the records.
-    assert_eq!(one.end("tx", 3, me, true).await, Ok(None));
-    assert_eq!(ends(&a), (3, 3));
+    assert_eq!(one.end("tx", 3, producer, true).await, Ok(None));
+    assert_eq!(watermarks(&a), (3, 3));
     assert_eq!(markers(&a).await, [(2, true, Some(1))]);
     // Sequence numbers continue in the session's next transaction.
-    assert_eq!(one.add("tx", me, &["a"]).await, Ok(Added::InTxn(2)));
-    assert_eq!(one.produce(9, Some("tx"), "a", (me, 5)).await.0, 45);
-    assert_eq!(one.produce(9, Some("tx"), "a", (me, 2)).await, (0, 3));
-    assert_eq!(one.end("tx", 3, me, false).await, Ok(None));
+    assert_eq!(one.add("tx", producer, &["a"]).await, Ok(Added::InTxn(2)));
+    assert_eq!(one.produce(9, Some("tx"), "a", (producer, 5)).await.0, 45);
+    assert_eq!(one.produce(9, Some("tx"), "a", (producer, 2)).await, (0, 3));
+    assert_eq!(one.end("tx", 3, producer, false).await, Ok(None));
     let read = a.read(0, 1 << 20, Isolation::ReadCommitted).await.unwrap();
-    assert_eq!(read.aborted, Some(vec![(me.pid.0, 3)]));
-    assert_eq!(ends(&a), (5, 5));
+    assert_eq!(read.aborted, Some(vec![(producer.pid.0, 3)]));
+    assert_eq!(watermarks(&a), (5, 5));
     one.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_verification_nobody_is_asked_below_v12() {
+async fn disabled_verification_skips_the_coordinator_below_v12() {
     let site = Site::new();
     let off = |config: &mut BrokerConfig| config.txn_partition_verification = false;
     let one = site.start_with(off).await;
     let a = one.create("a").await;
-    let me = one.init("tx").await.unwrap();
-    assert_eq!(one.produce(11, Some("tx"), "a", (me, 0)).await, (0, 0));
-    assert_eq!(ends(&a), (1, 0));
+    let producer = one.init("tx").await.unwrap();
+    assert_eq!(
+        one.produce(11, Some("tx"), "a", (producer, 0)).await,
+        (0, 0)
+    );
+    assert_eq!(watermarks(&a), (1, 0));
     // From v12 on, the batch still adds its partition.
     let another = one.init("ty").await.unwrap();
-    let a_first = one.produce(IMPLICIT, Some("ty"), "a", (another, 0)).await;
+    let a_first = one
+        .produce(IMPLICIT_ADD_VERSION, Some("ty"), "a", (another, 0))
+        .await;
     assert_eq!((a_first, one.state("ty")), ((0, 1), TxnState::Ongoing));
     one.running.stop().await;
 }
@@ -517,11 +529,17 @@ async fn from_v12_on_a_first_batch_adds_its_partition() {
     let site = Site::new();
     let one = site.start().await;
     let (a, b) = (one.create("a").await, one.create("b").await);
-    let me = one.init("tx").await.unwrap();
+    let producer = one.init("tx").await.unwrap();
     // An unknown producer must start at sequence 0. The rejected batch still adds its partition.
-    assert_eq!(one.produce(IMPLICIT, Some("tx"), "b", (me, 3)).await.0, 45);
     assert_eq!(
-        one.produce(IMPLICIT, Some("tx"), "a", (me, 0)).await,
+        one.produce(IMPLICIT_ADD_VERSION, Some("tx"), "b", (producer, 3))
+            .await
+            .0,
+        45
+    );
+    assert_eq!(
+        one.produce(IMPLICIT_ADD_VERSION, Some("tx"), "a", (producer, 0))
+            .await,
         (0, 0)
     );
     let entry = one.running.broker.txns().describe("tx").unwrap().unwrap();
@@ -529,45 +547,57 @@ async fn from_v12_on_a_first_batch_adds_its_partition() {
     let topics: Vec<&str> = entry.partitions.keys().map(|topic| &**topic).collect();
     assert_eq!(topics, ["a", "b"]);
     // With EndTxn v5, the marker has the next epoch, which the response returns.
-    let next = at_epoch(me, 1);
-    assert_eq!(one.end("tx", 5, me, true).await, Ok(Some(next)));
-    assert_eq!((ends(&a), ends(&b)), ((2, 2), (1, 1)));
-    assert_eq!(one.produce(IMPLICIT, Some("tx"), "a", (me, 1)).await.0, 47);
+    let next = at_epoch(producer, 1);
+    assert_eq!(one.end("tx", 5, producer, true).await, Ok(Some(next)));
+    assert_eq!((watermarks(&a), watermarks(&b)), ((2, 2), (1, 1)));
+    assert_eq!(
+        one.produce(IMPLICIT_ADD_VERSION, Some("tx"), "a", (producer, 1))
+            .await
+            .0,
+        47
+    );
     // Sequence numbers restart at 0 in the new epoch.
     assert_eq!(
-        one.produce(IMPLICIT, Some("tx"), "a", (next, 1)).await.0,
+        one.produce(IMPLICIT_ADD_VERSION, Some("tx"), "a", (next, 1))
+            .await
+            .0,
         45
     );
     assert_eq!(
-        one.produce(IMPLICIT, Some("tx"), "a", (next, 0)).await,
+        one.produce(IMPLICIT_ADD_VERSION, Some("tx"), "a", (next, 0))
+            .await,
         (0, 2)
     );
-    assert_eq!(ends(&a), (3, 2));
+    assert_eq!(watermarks(&a), (3, 2));
     one.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_producer_that_waits_for_its_coordinator_holds_no_other_up() {
+async fn producer_waiting_for_its_coordinator_blocks_no_other() {
     let site = Site::new();
     let mut env = Env::real();
-    env.clock = Arc::new(Patient(env.clock));
-    let one = site.start_in(env, Steps::default(), |_| {}).await;
-    let led = one.create("a").await;
+    env.clock = Arc::new(SlowClock(env.clock));
+    let one = site.start_in(env, VolumeFaults::default(), |_| {}).await;
+    let leader = one.create("a").await;
     let (slow, other) = (one.init("slow").await, one.init("other").await);
     let (slow, other) = (slow.unwrap(), other.unwrap());
     let slot = |id: &str| one.running.broker.txns().slot_of(id);
     assert_ne!(slot("slow"), slot("other"));
     let area = format!("owners/txn-slot-{}/", slot("slow"));
-    one.steps.stalled.send_replace(Some(area));
-    let on = context(12);
-    let first = one.order(&on, Some("slow"), "a", (slow, 0)).await;
+    one.faults.stalled.send_replace(Some(area));
+    let connection = context(12);
+    let first = one
+        .submit_produce(&connection, Some("slow"), "a", (slow, 0))
+        .await;
     // Other producers on the same connection are not blocked.
-    let passes = one.order(&on, Some("other"), "a", (other, 0)).await;
-    assert_eq!(produced(passes).await, (0, 0));
+    let overtaking = one
+        .submit_produce(&connection, Some("other"), "a", (other, 0))
+        .await;
+    assert_eq!(produce_result(overtaking).await, (0, 0));
     // The same producer's next batch waits, and so does a non-transactional batch.
-    let mut second = Box::pin(one.order(&on, Some("slow"), "a", (slow, 1)));
+    let mut second = Box::pin(one.submit_produce(&connection, Some("slow"), "a", (slow, 1)));
     assert!((&mut second).now_or_never().is_none());
-    let mut plain = Box::pin(one.order(&on, None, "a", (session(-1, -1), -1)));
+    let mut plain = Box::pin(one.submit_produce(&connection, None, "a", (session(-1, -1), -1)));
     assert!((&mut plain).now_or_never().is_none());
     let other_ends = ApiRequest::EndTxn(Box::new(
         EndTxnRequest::default()
@@ -576,28 +606,28 @@ async fn a_producer_that_waits_for_its_coordinator_holds_no_other_up() {
             .with_producer_epoch(other.epoch.0)
             .with_committed(true),
     ));
-    let on_v5 = RequestContext {
+    let connection_v5 = RequestContext {
         version: 5,
-        ..on.clone()
+        ..connection.clone()
     };
-    let Staged::Later(ended) = one.running.broker.call(&on_v5, other_ends).await else {
+    let Staged::Later(ended) = one.running.broker.call(&connection_v5, other_ends).await else {
         panic!("ended at once");
     };
     let ApiResponse::EndTxn(ended) = ended.await else {
         panic!("another answer");
     };
     assert_eq!(ended.error_code, 0);
-    assert_eq!(markers(&led).await, [(1, true, Some(1))]);
+    assert_eq!(markers(&leader).await, [(1, true, Some(1))]);
 
-    one.steps.stalled.send_replace(None);
-    assert_eq!(produced(first).await, (0, 2));
-    assert_eq!(produced(second.await).await, (0, 3));
-    assert_eq!(produced(plain.await).await, (0, 4));
+    one.faults.stalled.send_replace(None);
+    assert_eq!(produce_result(first).await, (0, 2));
+    assert_eq!(produce_result(second.await).await, (0, 3));
+    assert_eq!(produce_result(plain.await).await, (0, 4));
 }
 
 /// A Produce request with a transactional record for `a`, and a record of the idempotent producer
 /// 77 for `b`.
-fn mixed(id: &'static str, session: Session, sequence: i32) -> ApiRequest {
+fn mixed_produce(id: &'static str, session: Session, sequence: i32) -> ApiRequest {
     let of = |topic, producer: (i64, i16, i32), attributes| {
         let spec = BatchSpec {
             producer_id: producer.0,
@@ -617,11 +647,11 @@ fn mixed(id: &'static str, session: Session, sequence: i32) -> ApiRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_concerns_the_same_keeps_its_order_on_a_connection() {
+async fn dependent_requests_keep_their_order_on_a_connection() {
     let site = Site::new();
     let mut env = Env::real();
-    env.clock = Arc::new(Patient(env.clock));
-    let one = site.start_in(env, Steps::default(), |_| {}).await;
+    env.clock = Arc::new(SlowClock(env.clock));
+    let one = site.start_in(env, VolumeFaults::default(), |_| {}).await;
     one.create("a").await;
     one.create("b").await;
     let (slow, other) = (one.init("slow").await, one.init("other").await);
@@ -629,21 +659,23 @@ async fn what_concerns_the_same_keeps_its_order_on_a_connection() {
     let stalled = || {
         let slot = one.running.broker.txns().slot_of("slow");
         let area = format!("owners/txn-slot-{slot}/");
-        one.steps.stalled.send_replace(Some(area));
+        one.faults.stalled.send_replace(Some(area));
     };
-    let on = context(12);
+    let connection = context(12);
     // Non-transactional batches wait with the other batches of their request.
     stalled();
     let broker = &one.running.broker;
-    let first = broker.call(&on, mixed("slow", slow, 0)).await;
-    let mut second = Box::pin(broker.call(&on, mixed("other", other, 1)));
+    let first = broker
+        .call(&connection, mixed_produce("slow", slow, 0))
+        .await;
+    let mut second = Box::pin(broker.call(&connection, mixed_produce("other", other, 1)));
     assert!((&mut second).now_or_never().is_none());
-    one.steps.stalled.send_replace(None);
+    one.faults.stalled.send_replace(None);
     let codes = async |staged: Staged<ApiResponse>| {
-        let Staged::Later(answer) = staged else {
+        let Staged::Later(pending) = staged else {
             panic!("{staged:?}");
         };
-        let ApiResponse::Produce(response) = answer.await else {
+        let ApiResponse::Produce(response) = pending.await else {
             panic!("another answer");
         };
         let topics = response.responses.iter();
@@ -661,71 +693,87 @@ async fn what_concerns_the_same_keeps_its_order_on_a_connection() {
         .with_producer_id(slow.pid.0.into())
         .with_producer_epoch(slow.epoch.0)
         .with_committed(true);
-    let on_v5 = RequestContext {
+    let connection_v5 = RequestContext {
         version: 5,
-        ..on.clone()
+        ..connection.clone()
     };
     let ends = ApiRequest::EndTxn(Box::new(ends));
-    let Staged::Later(ended) = broker.call(&on_v5, ends).await else {
+    let Staged::Later(ended) = broker.call(&connection_v5, ends).await else {
         panic!("ended at once");
     };
     let next = at_epoch(slow, slow.epoch.0 + 1);
-    let mut begins = Box::pin(one.order(&on, Some("slow"), "a", (next, 0)));
+    let mut begins = Box::pin(one.submit_produce(&connection, Some("slow"), "a", (next, 0)));
     assert!((&mut begins).now_or_never().is_none());
-    let passes = one.order(&on, Some("other"), "a", (other, 1)).await;
-    assert_eq!(produced(passes).await, (0, 2));
-    one.steps.stalled.send_replace(None);
+    let overtaking = one
+        .submit_produce(&connection, Some("other"), "a", (other, 1))
+        .await;
+    assert_eq!(produce_result(overtaking).await, (0, 2));
+    one.faults.stalled.send_replace(None);
     let ApiResponse::EndTxn(ended) = ended.await else {
         panic!("another answer");
     };
     assert_eq!((ended.error_code, ended.producer_epoch), (0, next.epoch.0));
     // The batch is appended after the marker.
-    assert_eq!(produced(begins.await).await, (0, 4));
+    assert_eq!(produce_result(begins.await).await, (0, 4));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t37_a_transaction_that_is_not_finished_holds_the_next_one() {
+async fn unfinished_transaction_blocks_the_next_one() {
     let site = Site::new();
     let one = site.start().await;
     let (a, _) = (one.create("a").await, one.create("c").await);
-    let me = one.init("tx").await.unwrap();
-    one.add("tx", me, &["a"]).await.unwrap();
-    assert_eq!(one.produce(9, Some("tx"), "a", (me, 0)).await, (0, 0));
-    one.steps.no_journal.store(true, Ordering::SeqCst);
-    let late = one.end_once("tx", 3, me, true).await;
+    let producer = one.init("tx").await.unwrap();
+    one.add("tx", producer, &["a"]).await.unwrap();
+    assert_eq!(one.produce(9, Some("tx"), "a", (producer, 0)).await, (0, 0));
+    one.faults.journal_fails.store(true, Ordering::SeqCst);
+    let late = one.end_once("tx", 3, producer, true).await;
     assert_eq!(late, Err(TxnError::CoordinatorNotAvailable));
     assert_eq!(one.state("tx"), TxnState::PrepareCommit);
-    let late = one.produce_once(9, Some("tx"), "c", (me, 0)).await;
+    let late = one.produce_once(9, Some("tx"), "c", (producer, 0)).await;
     assert_eq!(late, (19, -1));
-    let late = one.produce_once(11, Some("tx"), "c", (me, 0)).await;
+    let late = one.produce_once(11, Some("tx"), "c", (producer, 0)).await;
     assert_eq!(late, (19, -1));
-    let late = one.produce_once(IMPLICIT, Some("tx"), "c", (me, 0)).await;
+    let late = one
+        .produce_once(IMPLICIT_ADD_VERSION, Some("tx"), "c", (producer, 0))
+        .await;
     assert_eq!(late, (51, -1));
     // The last stable offset cannot advance until the marker write is retried.
-    assert_eq!(ends(&a).1, 0);
-    one.steps.no_journal.store(false, Ordering::SeqCst);
-    one.until(|one| one.running.broker.condition().offline == 0)
+    assert_eq!(watermarks(&a).1, 0);
+    one.faults.journal_fails.store(false, Ordering::SeqCst);
+    one.wait_until(|one| one.running.broker.condition().offline == 0)
         .await;
     let txns = one.running.broker.txns().clone();
     while txns.reconcile("tx").await != Ok(true) {
         tokio::task::yield_now().await;
     }
-    assert_eq!(ends(&one.partition("a")), (2, 2));
+    assert_eq!(watermarks(&one.partition("a")), (2, 2));
     assert_eq!(markers(&one.partition("a")).await, [(1, true, Some(1))]);
     one.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_kill_9_everything_is_as_it_was() {
+async fn transaction_state_survives_kill_9() {
     for cut in [false, true] {
         let site = Site::new();
         let one = site.start().await;
         one.create("a").await;
         let [x, y] = [one.init("x").await.unwrap(), one.init("y").await.unwrap()];
-        assert_eq!(one.produce(IMPLICIT, Some("x"), "a", (x, 0)).await, (0, 0));
-        assert_eq!(one.produce(IMPLICIT, Some("y"), "a", (y, 0)).await, (0, 1));
+        assert_eq!(
+            one.produce(IMPLICIT_ADD_VERSION, Some("x"), "a", (x, 0))
+                .await,
+            (0, 0)
+        );
+        assert_eq!(
+            one.produce(IMPLICIT_ADD_VERSION, Some("y"), "a", (y, 0))
+                .await,
+            (0, 1)
+        );
         let x = one.end("x", 5, x, false).await.unwrap().unwrap();
-        assert_eq!(one.produce(IMPLICIT, Some("x"), "a", (x, 0)).await, (0, 3));
+        assert_eq!(
+            one.produce(IMPLICIT_ADD_VERSION, Some("x"), "a", (x, 0))
+                .await,
+            (0, 3)
+        );
         let before = one.partition("a").snapshot().image;
         one.kill();
         if cut {
@@ -734,20 +782,28 @@ async fn after_kill_9_everything_is_as_it_was() {
         let two = site.start().await;
         let a = two.partition("a");
         assert_eq!(a.snapshot().image, before);
-        assert_eq!(ends(&a), (4, 1));
+        assert_eq!(watermarks(&a), (4, 1));
         // The open transaction continues without verification, and a duplicate gets its old offset.
-        assert_eq!(two.produce(IMPLICIT, Some("y"), "a", (y, 1)).await, (0, 4));
-        assert_eq!(two.produce(IMPLICIT, Some("y"), "a", (y, 0)).await, (0, 1));
         assert_eq!(
-            two.produce(IMPLICIT, Some("x"), "a", (at_epoch(x, 0), 0))
+            two.produce(IMPLICIT_ADD_VERSION, Some("y"), "a", (y, 1))
+                .await,
+            (0, 4)
+        );
+        assert_eq!(
+            two.produce(IMPLICIT_ADD_VERSION, Some("y"), "a", (y, 0))
+                .await,
+            (0, 1)
+        );
+        assert_eq!(
+            two.produce(IMPLICIT_ADD_VERSION, Some("x"), "a", (at_epoch(x, 0), 0))
                 .await
                 .0,
             47
         );
         two.end("y", 5, y, true).await.unwrap();
-        assert_eq!(ends(&a), (6, 3));
+        assert_eq!(watermarks(&a), (6, 3));
         two.end("x", 5, x, false).await.unwrap();
-        assert_eq!(ends(&a), (7, 7));
+        assert_eq!(watermarks(&a), (7, 7));
         let read = a.read(0, 1 << 20, Isolation::ReadCommitted).await.unwrap();
         let pid = x.pid.0;
         assert_eq!(read.aborted, Some(vec![(pid, 0), (pid, 3)]));
@@ -756,38 +812,42 @@ async fn after_kill_9_everything_is_as_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t47_a_crash_between_decision_and_markers_is_finished_once() {
+async fn crash_between_decision_and_markers_writes_markers_once() {
     let site = Site::new();
     let one = site.start().await;
     one.create("a").await;
-    let me = one.init("tx").await.unwrap();
-    one.produce(IMPLICIT, Some("tx"), "a", (me, 0)).await;
-    one.steps.no_journal.store(true, Ordering::SeqCst);
-    one.end_once("tx", 5, me, true).await.unwrap_err();
+    let producer = one.init("tx").await.unwrap();
+    one.produce(IMPLICIT_ADD_VERSION, Some("tx"), "a", (producer, 0))
+        .await;
+    one.faults.journal_fails.store(true, Ordering::SeqCst);
+    one.end_once("tx", 5, producer, true).await.unwrap_err();
     one.kill();
     site.volume.power_cut(9);
     let two = site.start().await;
-    two.until(|two| two.state("tx") == TxnState::CompleteCommit)
+    two.wait_until(|two| two.state("tx") == TxnState::CompleteCommit)
         .await;
     let a = two.partition("a");
-    assert_eq!(ends(&a), (2, 2));
+    assert_eq!(watermarks(&a), (2, 2));
     // A retry gets the same response. No second marker is written, even after another crash that
     // recovers the prepared state again.
-    let next = Ok(Some(at_epoch(me, 1)));
-    assert_eq!(two.end("tx", 5, me, true).await, next);
+    let next = Ok(Some(at_epoch(producer, 1)));
+    assert_eq!(two.end("tx", 5, producer, true).await, next);
     two.kill();
     let three = site.start().await;
     three
-        .until(|three| three.state("tx") == TxnState::CompleteCommit)
+        .wait_until(|three| three.state("tx") == TxnState::CompleteCommit)
         .await;
-    assert_eq!(three.end("tx", 5, me, true).await, next);
+    assert_eq!(three.end("tx", 5, producer, true).await, next);
     assert_eq!(markers(&three.partition("a")).await, [(1, true, Some(1))]);
     three.kill();
 }
 
 /// Kills a broker at `step` of an EndTxn for two partitions and a group. Returns the producer's
 /// session, and the response if the broker survived.
-async fn dies_at(site: &Site, step: i64) -> (Session, Option<Result<Option<Session>, TxnError>>) {
+async fn crash_during_end_txn(
+    site: &Site,
+    step: i64,
+) -> (Session, Option<Result<Option<Session>, TxnError>>) {
     let one = site.start().await;
     for name in ["a", "b"] {
         one.create(name).await;
@@ -801,31 +861,33 @@ async fn dies_at(site: &Site, step: i64) -> (Session, Option<Result<Option<Sessi
         client: None,
     };
     let txns = one.running.broker.txns();
-    let me = txns.init_producer_id("tx", &request).await.unwrap();
+    let producer = txns.init_producer_id("tx", &request).await.unwrap();
     for topic in ["a", "b"] {
-        let sent = one.produce(IMPLICIT, Some("tx"), topic, (me, 0)).await;
+        let sent = one
+            .produce(IMPLICIT_ADD_VERSION, Some("tx"), topic, (producer, 0))
+            .await;
         assert_eq!(sent, (0, 0));
     }
-    one.add_group("tx", me, "g").await.unwrap();
-    one.until(|one| one.running.broker.offsets().slots_loading() == 0)
+    one.add_group("tx", producer, "g").await.unwrap();
+    one.wait_until(|one| one.running.broker.offsets().slots_loading() == 0)
         .await;
-    one.steps.dies_at.store(step, Ordering::SeqCst);
-    one.steps.counts.store(true, Ordering::SeqCst);
+    one.faults.dies_at.store(step, Ordering::SeqCst);
+    one.faults.crash_armed.store(true, Ordering::SeqCst);
     let ended = tokio::select! {
         biased;
-        () = one.steps.died.notified() => None,
-        ended = one.end("tx", 5, me, true) => Some(ended),
+        () = one.faults.died.notified() => None,
+        ended = one.end("tx", 5, producer, true) => Some(ended),
     };
     one.kill();
-    (me, ended)
+    (producer, ended)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t46_t47_a_crash_at_any_step_of_an_end_decides_all_or_nothing() {
+async fn end_txn_is_atomic_across_a_crash_at_any_step() {
     let (mut open, mut decided) = (0, 0);
     for step in 0.. {
         let site = Site::new();
-        let (me, ended) = dies_at(&site, step).await;
+        let (producer, ended) = crash_during_end_txn(&site, step).await;
         site.volume.power_cut(u64::try_from(step).unwrap());
         let two = site.start().await;
         if two.state("tx") == TxnState::Ongoing {
@@ -833,8 +895,11 @@ async fn t46_t47_a_crash_at_any_step_of_an_end_decides_all_or_nothing() {
             assert_eq!(ended, None, "step {step}");
             open += 1;
             for topic in ["a", "b"] {
-                let led = two.partition(topic);
-                assert_eq!((ends(&led), markers(&led).await), ((1, 0), vec![]));
+                let leader = two.partition(topic);
+                assert_eq!(
+                    (watermarks(&leader), markers(&leader).await),
+                    ((1, 0), vec![])
+                );
             }
             two.kill();
             let quick = |config: &mut BrokerConfig| {
@@ -842,7 +907,7 @@ async fn t46_t47_a_crash_at_any_step_of_an_end_decides_all_or_nothing() {
             };
             let three = site.start_with(quick).await;
             three
-                .until(|three| three.state("tx") == TxnState::CompleteAbort)
+                .wait_until(|three| three.state("tx") == TxnState::CompleteAbort)
                 .await;
             for topic in ["a", "b"] {
                 let found = markers(&three.partition(topic)).await;
@@ -852,18 +917,18 @@ async fn t46_t47_a_crash_at_any_step_of_an_end_decides_all_or_nothing() {
         } else {
             decided += 1;
             // A partition that already has its marker gets no second one.
-            two.until(|two| two.state("tx") == TxnState::CompleteCommit)
+            two.wait_until(|two| two.state("tx") == TxnState::CompleteCommit)
                 .await;
             for topic in ["a", "b"] {
                 let found = markers(&two.partition(topic)).await;
                 assert_eq!(found, [(1, true, Some(1))], "step {step}, {topic}");
             }
-            let next = Ok(Some(at_epoch(me, 1)));
-            assert_eq!(two.end("tx", 5, me, true).await, next, "step {step}");
+            let next = Ok(Some(at_epoch(producer, 1)));
+            assert_eq!(two.end("tx", 5, producer, true).await, next, "step {step}");
             two.kill();
         }
         if let Some(ended) = ended {
-            assert_eq!(ended, Ok(Some(at_epoch(me, 1))), "step {step}");
+            assert_eq!(ended, Ok(Some(at_epoch(producer, 1))), "step {step}");
             break;
         }
     }
@@ -871,53 +936,59 @@ async fn t46_t47_a_crash_at_any_step_of_an_end_decides_all_or_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_decided_is_finished_as_soon_as_its_groups_are_read() {
+async fn prepared_transaction_completes_once_its_groups_are_loaded() {
     let site = Site::new();
     let one = site.start().await;
     one.create("a").await;
-    let me = one.init("tx").await.unwrap();
-    one.produce(IMPLICIT, Some("tx"), "a", (me, 0)).await;
-    one.add_group("tx", me, "g").await.unwrap();
-    one.steps.no_journal.store(true, Ordering::SeqCst);
-    one.end_once("tx", 5, me, true).await.unwrap_err();
+    let producer = one.init("tx").await.unwrap();
+    one.produce(IMPLICIT_ADD_VERSION, Some("tx"), "a", (producer, 0))
+        .await;
+    one.add_group("tx", producer, "g").await.unwrap();
+    one.faults.journal_fails.store(true, Ordering::SeqCst);
+    one.end_once("tx", 5, producer, true).await.unwrap_err();
     one.kill();
-    let steps = Steps {
-        no_groups: AtomicBool::new(true),
-        ..Steps::default()
+    let faults = VolumeFaults {
+        group_claims_fail: AtomicBool::new(true),
+        ..VolumeFaults::default()
     };
-    let two = site.start_on(steps, |_| {}).await;
+    let two = site.start_on(faults, |_| {}).await;
     // The marker shows that a pass has run, but the group's slot cannot be loaded yet.
     let partition = two.partition("a");
-    two.until(|_| ends(&partition).0 == 2).await;
+    two.wait_until(|_| watermarks(&partition).0 == 2).await;
     assert_eq!(two.state("tx"), TxnState::PrepareCommit);
-    two.steps.no_groups.store(false, Ordering::SeqCst);
+    two.faults.group_claims_fail.store(false, Ordering::SeqCst);
     // The next pass comes in an hour.
-    two.until(|two| two.state("tx") == TxnState::CompleteCommit)
+    two.wait_until(|two| two.state("tx") == TxnState::CompleteCommit)
         .await;
     two.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fence_is_in_force_on_every_partition_and_outlives_the_process() {
+async fn fence_applies_to_every_partition_and_survives_a_crash() {
     let site = Site::new();
     let one = site.start().await;
     for name in ["a", "b"] {
         one.create(name).await;
     }
     let old = one.init("tx").await.unwrap();
-    one.produce(IMPLICIT, Some("tx"), "a", (old, 0)).await;
+    one.produce(IMPLICIT_ADD_VERSION, Some("tx"), "a", (old, 0))
+        .await;
     let new = one.init("tx").await.unwrap();
     assert_eq!(new, at_epoch(old, 2));
     assert_eq!(markers(&one.partition("a")).await, [(1, false, Some(1))]);
-    assert!(one.steps.fences.load(Ordering::SeqCst) > 0);
+    assert!(one.faults.fences.load(Ordering::SeqCst) > 0);
     // The fence applies to untouched partitions too, and to non-transactional batches.
-    for (version, id) in [(IMPLICIT, Some("tx")), (9, Some("tx")), (9, None)] {
+    for (version, id) in [
+        (IMPLICIT_ADD_VERSION, Some("tx")),
+        (9, Some("tx")),
+        (9, None),
+    ] {
         for topic in ["a", "b"] {
             let zombie = one.produce(version, id, topic, (old, 0)).await;
             assert_eq!(zombie.0, 47, "v{version} {id:?} {topic}");
         }
     }
-    assert_eq!(ends(&one.partition("b")), (0, 0));
+    assert_eq!(watermarks(&one.partition("b")), (0, 0));
     one.kill();
     site.volume.power_cut(11);
     let two = site.start().await;
@@ -928,7 +999,7 @@ async fn a_fence_is_in_force_on_every_partition_and_outlives_the_process() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t31_t32_what_takes_too_long_is_aborted_and_fenced() {
+async fn timed_out_transaction_is_aborted_and_fenced() {
     let site = Site::new();
     let quick = |config: &mut BrokerConfig| {
         config.txn_reap_interval = Duration::from_millis(10);
@@ -943,30 +1014,30 @@ async fn t31_t32_what_takes_too_long_is_aborted_and_fenced() {
         client: None,
     };
     let txns = one.running.broker.txns();
-    let me = txns.init_producer_id("tx", &request).await.unwrap();
-    one.add("tx", me, &["a", "b"]).await.unwrap();
-    one.until(|one| one.state("tx") == TxnState::CompleteAbort)
+    let producer = txns.init_producer_id("tx", &request).await.unwrap();
+    one.add("tx", producer, &["a", "b"]).await.unwrap();
+    one.wait_until(|one| one.state("tx") == TxnState::CompleteAbort)
         .await;
-    for led in [&a, &b] {
-        assert_eq!(markers(led).await, [(0, false, Some(1))]);
+    for leader in [&a, &b] {
+        assert_eq!(markers(leader).await, [(0, false, Some(1))]);
     }
-    assert_eq!(one.produce(9, Some("tx"), "a", (me, 0)).await.0, 47);
+    assert_eq!(one.produce(9, Some("tx"), "a", (producer, 0)).await.0, 47);
     assert_eq!(
-        one.end("tx", 3, me, true).await,
+        one.end("tx", 3, producer, true).await,
         Err(TxnError::ProducerFenced)
     );
     assert_eq!(
-        one.end("tx", 1, me, true).await,
+        one.end("tx", 1, producer, true).await,
         Err(TxnError::InvalidProducerEpoch)
     );
     one.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_id_whose_slot_hangs_does_not_keep_the_reaper_from_others() {
+async fn stalled_slot_does_not_block_the_reaper_for_other_ids() {
     let site = Site::new();
     let mut env = Env::real();
-    let clock = Arc::new(Ahead {
+    let clock = Arc::new(SkewedClock {
         clock: env.clock,
         by_ms: AtomicI64::new(0),
     });
@@ -974,26 +1045,26 @@ async fn an_id_whose_slot_hangs_does_not_keep_the_reaper_from_others() {
     let quick = |config: &mut BrokerConfig| {
         config.txn_reap_interval = Duration::from_millis(10);
     };
-    let one = site.start_in(env, Steps::default(), quick).await;
+    let one = site.start_in(env, VolumeFaults::default(), quick).await;
     let a = one.create("a").await;
     let txns = one.running.broker.txns();
     assert_ne!(txns.slot_of("slow"), txns.slot_of("other"));
     let slow = one.init("slow").await.unwrap();
     one.add("slow", slow, &["a"]).await.unwrap();
     let area = format!("owners/txn-slot-{}/", txns.slot_of("slow"));
-    one.steps.stalled.send_replace(Some(area));
+    one.faults.stalled.send_replace(Some(area));
     clock.by_ms.fetch_add(3_600_000, Ordering::SeqCst);
-    one.until(|one| one.steps.held.load(Ordering::SeqCst) > 0)
+    one.wait_until(|one| one.faults.held.load(Ordering::SeqCst) > 0)
         .await;
     // The reaper is blocked on `slow`, but must still abort transactions that time out later.
     let other = one.init("other").await.unwrap();
     one.add("other", other, &["a"]).await.unwrap();
     clock.by_ms.fetch_add(3_600_000, Ordering::SeqCst);
-    one.until(|one| one.state("other") == TxnState::CompleteAbort)
+    one.wait_until(|one| one.state("other") == TxnState::CompleteAbort)
         .await;
     assert_eq!(one.state("slow"), TxnState::Ongoing);
-    one.steps.stalled.send_replace(None);
-    one.until(|one| one.state("slow") == TxnState::CompleteAbort)
+    one.faults.stalled.send_replace(None);
+    one.wait_until(|one| one.state("slow") == TxnState::CompleteAbort)
         .await;
     assert_eq!(
         markers(&a).await,
@@ -1003,38 +1074,38 @@ async fn an_id_whose_slot_hangs_does_not_keep_the_reaper_from_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_tombstone_of_a_topic_voids_its_markers() {
+async fn markers_for_a_deleted_topic_are_skipped() {
     let site = Site::new();
     let one = site.start().await;
     for name in ["a", "b"] {
         one.create(name).await;
     }
-    let me = one.init("tx").await.unwrap();
-    one.add("tx", me, &["a", "b"]).await.unwrap();
-    one.produce(9, Some("tx"), "b", (me, 0)).await;
+    let producer = one.init("tx").await.unwrap();
+    one.add("tx", producer, &["a", "b"]).await.unwrap();
+    one.produce(9, Some("tx"), "b", (producer, 0)).await;
     let gone = one.partition("a").id().topic;
     let node = &one.running.node;
     node.delete_topic(gone).await.unwrap();
     // The recreated topic has a new ID, so it gets no marker.
     one.create("a").await;
-    assert_eq!(one.end("tx", 3, me, true).await, Ok(None));
+    assert_eq!(one.end("tx", 3, producer, true).await, Ok(None));
     assert_eq!(markers(&one.partition("a")).await, []);
-    assert_eq!(ends(&one.partition("b")), (2, 2));
+    assert_eq!(watermarks(&one.partition("b")), (2, 2));
     one.running.stop().await;
 }
 
 /// Puts a file on the volume, as another broker does.
 async fn put(volume: &MemoryVolume, path: &VolumePath, bytes: Bytes) {
     volume.create_dir_all(&path.parent()).await.unwrap();
-    let beside = path.parent().join("~written");
-    let file = volume.create_new(&beside).await.unwrap();
+    let temporary = path.parent().join("~written");
+    let file = volume.create_new(&temporary).await.unwrap();
     file.write_at(0, &[bytes]).await.unwrap();
-    volume.rename(&beside, path).await.unwrap();
+    volume.rename(&temporary, path).await.unwrap();
 }
 
 /// An entry from another broker that aborts producer 7000000 on a partition and a group.
-fn queued(on: &Partition) -> MarkerQueueFile {
-    let topic = on.topic().to_string();
+fn queued(leader: &Partition) -> MarkerQueueFile {
+    let topic = leader.topic().to_string();
     MarkerQueueFile {
         transactional_id: "theirs".to_owned(),
         producer_id: 7_000_000,
@@ -1046,7 +1117,7 @@ fn queued(on: &Partition) -> MarkerQueueFile {
             partitions: vec![0],
         }],
         txn_seq: Some(5),
-        topic_ids: [(topic, on.id().topic)].into(),
+        topic_ids: [(topic, leader.id().topic)].into(),
         groups: vec!["g".to_owned()],
         enqueued_ms: None,
         extra: Extra::new(),
@@ -1054,46 +1125,56 @@ fn queued(on: &Partition) -> MarkerQueueFile {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_marker_that_hangs_holds_up_neither_fences_nor_other_producers() {
+async fn stalled_marker_blocks_neither_fences_nor_other_producers() {
     let site = Site::new();
     let polls = |config: &mut BrokerConfig| config.txn_poll_interval = Duration::from_millis(10);
     let one = site.start_with(polls).await;
     let a = one.create("a").await;
-    one.steps.stalled.send_replace(Some("/journal/".to_owned()));
+    one.faults
+        .stalled
+        .send_replace(Some("/journal/".to_owned()));
     let hangs = queued(&a);
     // This entry sorts after the stalled one, and has no partitions.
-    let mut goes_on = queued(&a);
-    goes_on.producer_id += 1;
-    goes_on.partitions.clear();
-    goes_on.topic_ids.clear();
+    let mut unblocked = queued(&a);
+    unblocked.producer_id += 1;
+    unblocked.partitions.clear();
+    unblocked.topic_ids.clear();
     let place = |entry: &MarkerQueueFile| {
         let (pid, epoch) = (ProducerId(entry.producer_id), ProducerEpoch(3));
-        let entry = Place::MarkerQueue(BrokerId(0), pid, epoch).path();
-        (entry, Place::MarkerDone(BrokerId(0), pid, epoch, 5).path())
+        let entry = StateFile::MarkerQueue(BrokerId(0), pid, epoch).path();
+        (
+            entry,
+            StateFile::MarkerDone(BrokerId(0), pid, epoch, 5).path(),
+        )
     };
-    let mut pace = tokio::time::interval(Duration::from_millis(5));
+    let mut ticker = tokio::time::interval(Duration::from_millis(5));
     put(&site.volume, &place(&hangs).0, encode(&hangs).unwrap()).await;
-    put(&site.volume, &place(&goes_on).0, encode(&goes_on).unwrap()).await;
-    while site.volume.open(&place(&goes_on).1).await.is_err() {
-        pace.tick().await;
+    put(
+        &site.volume,
+        &place(&unblocked).0,
+        encode(&unblocked).unwrap(),
+    )
+    .await;
+    while site.volume.open(&place(&unblocked).1).await.is_err() {
+        ticker.tick().await;
     }
-    let fences = Place::ProducerFences(BrokerId(1)).path();
+    let fences = StateFile::ProducerFences(BrokerId(1)).path();
     put(&site.volume, &fences, Bytes::from_static(br#"{"9":3}"#)).await;
     let table = one.running.broker.fences().table().clone();
-    one.until(|_| table.is_stale(ProducerId(9), ProducerEpoch(2)))
+    one.wait_until(|_| table.is_stale(ProducerId(9), ProducerEpoch(2)))
         .await;
     assert!(site.volume.open(&place(&hangs).1).await.is_err());
     // Once released, the entry is applied once, however often it was polled.
-    one.steps.stalled.send_replace(None);
+    one.faults.stalled.send_replace(None);
     while site.volume.open(&place(&hangs).1).await.is_err() {
-        pace.tick().await;
+        ticker.tick().await;
     }
     assert_eq!(markers(&a).await, [(0, false, Some(5))]);
     one.running.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_another_broker_queued_is_carried_out_and_confirmed() {
+async fn entry_queued_by_another_broker_is_applied_and_confirmed() {
     let site = Site::new();
     let polls = |config: &mut BrokerConfig| {
         config.txn_partition_verification = false;
@@ -1109,30 +1190,31 @@ async fn what_another_broker_queued_is_carried_out_and_confirmed() {
     );
     let mut entry = queued(&a);
     let (own, pid, epoch) = (BrokerId(0), ProducerId(7_000_000), ProducerEpoch(3));
-    let place = Place::MarkerQueue(own, pid, epoch).path();
-    let done = Place::MarkerDone(own, pid, epoch, 5).path();
+    let place = StateFile::MarkerQueue(own, pid, epoch).path();
+    let done = StateFile::MarkerDone(own, pid, epoch, 5).path();
     // The second time, the entry is only confirmed.
     for _ in 0..2 {
         put(&site.volume, &place, encode(&entry).unwrap()).await;
-        let mut pace = tokio::time::interval(Duration::from_millis(5));
+        let mut ticker = tokio::time::interval(Duration::from_millis(5));
         while site.volume.open(&done).await.is_err() {
-            pace.tick().await;
+            ticker.tick().await;
         }
         assert!(site.volume.open(&place).await.is_err());
         site.volume.remove(&done).await.unwrap();
         assert_eq!(markers(&a).await, [(1, false, Some(5))]);
     }
-    assert_eq!(ends(&a), (2, 2));
+    assert_eq!(watermarks(&a), (2, 2));
     // An entry stays in the queue if it is corrupt or names a partition that is not led here.
     entry.partitions[0].partitions.push(1);
     entry.txn_seq = Some(6);
     put(&site.volume, &place, encode(&entry).unwrap()).await;
-    one.until(|one| one.partition("a").visible().high_watermark == 3)
+    one.wait_until(|one| one.partition("a").visible().high_watermark == 3)
         .await;
-    let bad = Place::MarkerQueue(own, ProducerId(8), epoch).path();
+    let bad = StateFile::MarkerQueue(own, ProducerId(8), epoch).path();
     put(&site.volume, &bad, Bytes::from_static(b"{")).await;
-    one.until(|one| !one.running.node.damage().is_empty()).await;
-    assert_eq!(one.running.node.damage()[0].path, bad.to_string());
+    one.wait_until(|one| !one.running.node.corrupt_files().is_empty())
+        .await;
+    assert_eq!(one.running.node.corrupt_files()[0].path, bad.to_string());
     for left in [&place, &bad] {
         assert!(site.volume.open(left).await.is_ok());
     }

@@ -5,11 +5,13 @@ use axum::body::Bytes;
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 
-use crate::console::frame::{Page, STUCK, show};
-use crate::console::parts::{client, few, group_link, partition_link, producer, subject, txn_path};
-use crate::console::visit::{Failed, Visit, url};
-use crate::console::words::{counted, duration, number};
-use crate::explain::segment;
+use crate::console::components::{
+    client, detail_heading, group_link, partition_link, producer, truncated_list, txn_path,
+};
+use crate::console::layout::{Page, STUCK, show};
+use crate::console::page_request::{PageError, PageRequest, url};
+use crate::console::text::{counted, duration, number};
+use crate::explain::encode_segment;
 use crate::model::{AbortOutcome, HangingAbort, HeldPartition};
 
 fn form(path: &str, target: &[(&str, String)]) -> Markup {
@@ -49,13 +51,13 @@ impl Confirmation {
         serde_urlencoded::from_bytes(body).unwrap_or_default()
     }
 
-    fn is_given(&self) -> bool {
+    fn has_reason(&self) -> bool {
         self.reason.as_ref().is_some_and(|it| !it.trim().is_empty())
     }
 
-    fn page(&self, visit: &Visit, name: &str, effects: &Markup, back: &str) -> Page {
+    fn page(&self, request: &PageRequest, name: &str, effects: &Markup, back: &str) -> Page {
         let body = html! {
-            (subject(&html! { a href=(STUCK.1) { (STUCK.0) } }, name, &html! {}))
+            (detail_heading(&html! { a href=(STUCK.1) { (STUCK.0) } }, name, &html! {}))
             section.card.problem.narrow {
                 h2 { "Abort this transaction?" }
                 .padded {
@@ -63,7 +65,7 @@ impl Confirmation {
                     ul.effects { (effects) }
                     p { strong { "An abort cannot be undone." } }
                 }
-                form.confirm method="post" action=(visit.with("", "")) {
+                form.confirm method="post" action=(request.with_param("", "")) {
                     @if self.reason.is_some() { p.notice.bad role="alert" { "Enter a reason." } }
                     label {
                         "Reason, for the audit log"
@@ -76,13 +78,14 @@ impl Confirmation {
                 }
             }
         };
-        Page::still("Abort transaction", body)
+        Page::fixed("Abort transaction", body)
     }
 }
 
-fn integer(visit: &Visit, name: &str) -> Result<i64, Failed> {
-    let why = format!("{name}: must be an integer");
-    (visit.name(name).parse()).map_err(|_| Failed::new(400, "Invalid parameter", &why))
+fn integer_param(request: &PageRequest, name: &str) -> Result<i64, PageError> {
+    let detail = format!("{name}: must be an integer");
+    (request.path_param(name).parse())
+        .map_err(|_| PageError::new(400, "Invalid parameter", &detail))
 }
 
 enum Step {
@@ -91,49 +94,54 @@ enum Step {
     Done(String),
 }
 
-async fn respond(visit: &Visit, outcome: Result<Step, Failed>) -> Response {
+async fn respond(request: &PageRequest, outcome: Result<Step, PageError>) -> Response {
     match outcome {
         Ok(Step::Done(next)) => Redirect::to(&next).into_response(),
-        Ok(Step::Confirm(page)) => show(visit, STUCK, async { Ok(page) }).await,
-        Err(failed) if failed.status == 412 => {
-            let why = "the transaction that was shown has ended, so nothing was aborted";
-            let failed = Failed::new(412, "Transaction has ended", why);
-            show(visit, STUCK, async { Err(failed) }).await
+        Ok(Step::Confirm(page)) => show(request, STUCK, async { Ok(page) }).await,
+        Err(error) if error.status == 412 => {
+            let detail = "the transaction that was shown has ended, so nothing was aborted";
+            let error = PageError::new(412, "Transaction has ended", detail);
+            show(request, STUCK, async { Err(error) }).await
         }
-        Err(failed) => show(visit, STUCK, async { Err(failed) }).await,
+        Err(error) => show(request, STUCK, async { Err(error) }).await,
     }
 }
 
-pub(crate) async fn transaction(visit: Visit, body: Bytes) -> Response {
-    let (sent, id) = (Confirmation::read(&body), visit.name("id"));
+pub(crate) async fn transaction(request: PageRequest, body: Bytes) -> Response {
+    let (confirmation, id) = (Confirmation::read(&body), request.path_param("id"));
     let outcome = async {
         let path = format!(
             "transactions/{}/abort?dry_run={}",
-            segment(id),
-            !sent.is_given()
+            encode_segment(id),
+            !confirmation.has_reason()
         );
         let body = serde_json::json!({
-            "producerId": integer(&visit, "producer_id")?,
-            "producerEpoch": integer(&visit, "producer_epoch")?,
-            "txnSeq": integer(&visit, "txn_seq")?,
-            "reason": sent.reason,
+            "producerId": integer_param(&request, "producer_id")?,
+            "producerEpoch": integer_param(&request, "producer_epoch")?,
+            "txnSeq": integer_param(&request, "txn_seq")?,
+            "reason": confirmation.reason,
         });
-        let done: AbortOutcome = visit.post(&path, body).await?;
+        let result: AbortOutcome = request.post(&path, body).await?;
         let page = txn_path(id);
-        if done.dry_run {
-            return Ok(Step::Confirm(sent.page(&visit, id, &effects(&done), &page)));
+        if result.dry_run {
+            return Ok(Step::Confirm(confirmation.page(
+                &request,
+                id,
+                &effects(&result),
+                &page,
+            )));
         }
-        let joint = if page.contains('?') { '&' } else { '?' };
+        let separator = if page.contains('?') { '&' } else { '?' };
         Ok(Step::Done(format!(
-            "{page}{joint}txn_seq={}",
-            done.before.txn_seq
+            "{page}{separator}txn_seq={}",
+            result.before.txn_seq
         )))
     };
-    respond(&visit, outcome.await).await
+    respond(&request, outcome.await).await
 }
 
-fn effects(done: &AbortOutcome) -> Markup {
-    let (plan, txn) = (&done.plan, &done.before);
+fn effects(result: &AbortOutcome) -> Markup {
+    let (plan, txn) = (&result.plan, &result.before);
     html! {
         li {
             "End transaction " (txn.txn_seq) ", which began "
@@ -143,7 +151,7 @@ fn effects(done: &AbortOutcome) -> Markup {
             li {
                 "Write an abort marker to " (counted(plan.partition_count, "partition")) ". "
                 code { "read_committed" } " consumers skip the transaction's records."
-                (few(&plan.partitions, 10, |it| html! {
+                (truncated_list(&plan.partitions, 10, |it| html! {
                     (partition_link(&it.topic, it.partition))
                     span.muted {
                         @if let Some(offset) = it.first_offset { " from offset " (number(offset)) }
@@ -155,7 +163,7 @@ fn effects(done: &AbortOutcome) -> Markup {
         @if !plan.groups.is_empty() {
             li {
                 "Discard the offsets staged for " (counted(plan.groups.len(), "group")) "."
-                (few(&plan.groups, 10, |it| group_link(it)))
+                (truncated_list(&plan.groups, 10, |it| group_link(it)))
             }
         }
         li {
@@ -166,37 +174,40 @@ fn effects(done: &AbortOutcome) -> Markup {
     }
 }
 
-pub(crate) async fn hanging(visit: Visit, body: Bytes) -> Response {
-    let (sent, topic) = (Confirmation::read(&body), visit.name("topic"));
+pub(crate) async fn hanging(request: PageRequest, body: Bytes) -> Response {
+    let (confirmation, topic) = (Confirmation::read(&body), request.path_param("topic"));
     let outcome = async {
         let (partition, pid) = (
-            integer(&visit, "partition")?,
-            integer(&visit, "producer_id")?,
+            integer_param(&request, "partition")?,
+            integer_param(&request, "producer_id")?,
         );
-        let offset = integer(&visit, "start_offset")?;
-        let place = format!("topics/{}/partitions/{partition}", segment(topic));
-        let path = format!("{place}/producers/{pid}/abort?dry_run={}", !sent.is_given());
-        let body = serde_json::json!({ "startOffset": offset, "reason": sent.reason });
-        let done: HangingAbort = visit.post(&path, body).await?;
-        if !done.dry_run {
-            return Ok(Step::Done(format!("/ui/{place}?offset={offset}")));
+        let offset = integer_param(&request, "start_offset")?;
+        let partition_path = format!("topics/{}/partitions/{partition}", encode_segment(topic));
+        let path = format!(
+            "{partition_path}/producers/{pid}/abort?dry_run={}",
+            !confirmation.has_reason()
+        );
+        let body = serde_json::json!({ "startOffset": offset, "reason": confirmation.reason });
+        let result: HangingAbort = request.post(&path, body).await?;
+        if !result.dry_run {
+            return Ok(Step::Done(format!("/ui/{partition_path}?offset={offset}")));
         }
         let effects = html! {
             li {
                 "Write an abort marker for producer "
-                (producer(pid, done.transaction.producer_epoch)) " to this partition only."
+                (producer(pid, result.transaction.producer_epoch)) " to this partition only."
             }
             li {
                 "Make " code { "read_committed" } " consumers skip its records from offset "
-                (number(offset)) ". It holds back " (counted(done.held_back, "offset")) "."
+                (number(offset)) ". It holds back " (counted(result.held_back, "offset")) "."
             }
         };
-        Ok(Step::Confirm(sent.page(
-            &visit,
+        Ok(Step::Confirm(confirmation.page(
+            &request,
             &format!("{topic}-{partition}"),
             &effects,
             STUCK.1,
         )))
     };
-    respond(&visit, outcome.await).await
+    respond(&request, outcome.await).await
 }

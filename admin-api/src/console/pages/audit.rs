@@ -3,15 +3,15 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
-use crate::console::frame::{AUDIT, Page, show};
-use crate::console::parts::{badge, heading, pager, table, time, txn_link};
-use crate::console::visit::Visit;
+use crate::console::components::{badge, heading, pager, table, time, txn_link};
+use crate::console::layout::{AUDIT, Page, show};
+use crate::console::page_request::PageRequest;
 use crate::model::{Audit, AuditEntry};
 
-pub(crate) async fn page(visit: Visit) -> Response {
+pub(crate) async fn page(request: PageRequest) -> Response {
     let page = async {
-        let audit: Audit = visit
-            .get(&visit.passing("audit", &["page_size", "page_token"]))
+        let audit: Audit = request
+            .get(&request.url_with_params("audit", &["page_size", "page_token"]))
             .await?;
         let headings = [
             "Time (UTC)",
@@ -27,7 +27,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
             .card {
                 (table("Audit log", &headings, audit.entries.iter().map(row), "No entries yet."))
                 (pager(
-                    &visit,
+                    &request,
                     "Each broker keeps its last 1,000 entries until it stops, and logs them all.",
                     audit.next_page_token.as_ref(),
                 ))
@@ -35,7 +35,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
         };
         Ok(Page::live("Audit log", body))
     };
-    show(&visit, AUDIT, page).await
+    show(&request, AUDIT, page).await
 }
 
 fn row(it: &AuditEntry) -> Markup {

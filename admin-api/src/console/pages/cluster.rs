@@ -3,25 +3,25 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
-use crate::console::frame::{CLUSTER, Page, TRANSACTIONS, show};
-use crate::console::parts::{
-    ago, badge, card, few, group_link, heading, listing, pager, partitions, producer, table,
-    txn_link,
+use crate::console::components::{
+    ago, badge, card, group_link, heading, pager, partitions, producer, table, table_card,
+    truncated_list, txn_link,
 };
-use crate::console::visit::{Visit, optional, url};
-use crate::console::words::{counted, duration, number, or_dash, ranges};
+use crate::console::layout::{CLUSTER, Page, TRANSACTIONS, show};
+use crate::console::page_request::{PageRequest, optional, url};
+use crate::console::text::{counted, duration, number, or_dash, ranges};
 use crate::model::{Cluster, ClusterHealth, ClusterMember, Fences, MarkerQueue, ProducerIds};
 
-pub(crate) async fn page(visit: Visit) -> Response {
+pub(crate) async fn page(request: PageRequest) -> Response {
     let page = async {
-        let older = visit.query().filter(|it| it.0 == "page_token");
-        let fenced = url("fences", older.chain([("page_size", "20")]));
+        let page_token = request.query().filter(|it| it.0 == "page_token");
+        let fenced = url("fences", page_token.chain([("page_size", "20")]));
         let (cluster, health, queue, fenced, ids) = tokio::try_join!(
-            async { optional(visit.get::<Cluster>("cluster").await) },
-            visit.get::<ClusterHealth>("health"),
-            visit.get::<MarkerQueue>("marker-queue?page_size=50"),
-            visit.get::<Fences>(&fenced),
-            visit.get::<ProducerIds>("producer-ids"),
+            async { optional(request.get::<Cluster>("cluster").await) },
+            request.get::<ClusterHealth>("health"),
+            request.get::<MarkerQueue>("marker-queue?page_size=50"),
+            request.get::<Fences>(&fenced),
+            request.get::<ProducerIds>("producer-ids"),
         )?;
         let id = cluster
             .as_ref()
@@ -31,15 +31,15 @@ pub(crate) async fn page(visit: Visit) -> Response {
             @if let Some(cluster) = &cluster { (brokers(cluster, &health)) (ownership(cluster)) }
             #faults { (faults(&health)) }
             (marker_queue(&queue))
-            (fences(&visit, &fenced))
+            (fences(&request, &fenced))
             (id_blocks(&ids))
         };
         Ok(Page::live("Cluster", body))
     };
-    show(&visit, CLUSTER, page).await
+    show(&request, CLUSTER, page).await
 }
 
-fn condition<'a>(member: &'a ClusterMember, health: &ClusterHealth) -> &'a str {
+fn health_label<'a>(member: &'a ClusterMember, health: &ClusterHealth) -> &'a str {
     let own = health.brokers.iter().find(|it| it.broker == member.broker);
     match own.map(|it| &it.problems) {
         _ if member.state != "alive" => &member.state,
@@ -57,7 +57,7 @@ pub(super) fn brokers(cluster: &Cluster, health: &ClusterHealth) -> Markup {
                 "Broker " (it.broker)
                 @if it.broker == cluster.controller { " " (badge("controller")) }
             }
-            td { (badge(condition(it, health))) }
+            td { (badge(health_label(it, health))) }
             td.mono { @for (name, address) in &it.listeners { div { (name) "://" (address) } } }
             td { (it.version) }
             td.num { (number(it.partitions)) }
@@ -70,7 +70,7 @@ pub(super) fn brokers(cluster: &Cluster, health: &ClusterHealth) -> Markup {
         "Version",
         "#Partitions led",
     ];
-    listing("Brokers", &headings, rows, "No broker has registered.")
+    table_card("Brokers", &headings, rows, "No broker has registered.")
 }
 
 fn ownership(cluster: &Cluster) -> Markup {
@@ -115,7 +115,7 @@ fn faults(health: &ClusterHealth) -> Markup {
         })
     });
     let headings = ["Fault", "Kind", "Rule", "#Fired", "Injected"];
-    listing("Active faults", &headings, rows, "No fault is injected.")
+    table_card("Active faults", &headings, rows, "No fault is injected.")
 }
 
 fn marker_queue(queue: &MarkerQueue) -> Markup {
@@ -133,7 +133,7 @@ fn marker_queue(queue: &MarkerQueue) -> Markup {
                 @else { (badge("abort marker")) }
             }
             td { (partitions(&it.partitions)) }
-            td { (few(&it.groups, 3, |group| group_link(group))) }
+            td { (truncated_list(&it.groups, 3, |group| group_link(group))) }
             td.nowrap { (it.age_ms.map(duration).unwrap_or_default()) }
         }
     });
@@ -149,7 +149,7 @@ fn marker_queue(queue: &MarkerQueue) -> Markup {
         "Groups",
         "Age",
     ];
-    listing(
+    table_card(
         &title,
         &headings,
         rows,
@@ -157,7 +157,7 @@ fn marker_queue(queue: &MarkerQueue) -> Markup {
     )
 }
 
-fn fences(visit: &Visit, all: &Fences) -> Markup {
+fn fences(request: &PageRequest, all: &Fences) -> Markup {
     let rows = all.brokers.iter().flat_map(|file| {
         file.fences.iter().map(|it| {
             let id = it.producer_id.to_string();
@@ -181,7 +181,7 @@ fn fences(visit: &Visit, all: &Fences) -> Markup {
             p.notice.bad { (error) }
         }
         (table("Fences", &headings, rows, "No producer is fenced."))
-        @if count > 0 { (pager(visit, counted(count, "fence"), all.next_page_token.as_ref())) }
+        @if count > 0 { (pager(request, counted(count, "fence"), all.next_page_token.as_ref())) }
     };
     card("Fences", &body)
 }
@@ -204,7 +204,7 @@ fn id_blocks(ids: &ProducerIds) -> Markup {
         "Next block starts at",
         "#Reserved ids",
     ];
-    listing(
+    table_card(
         "Producer id blocks",
         &headings,
         rows,

@@ -3,17 +3,17 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
-use crate::console::frame::{CONFIG, Page, show};
-use crate::console::parts::{badge, heading, listing, search};
-use crate::console::visit::Visit;
+use crate::console::components::{badge, heading, search, table_card};
+use crate::console::layout::{CONFIG, Page, show};
+use crate::console::page_request::PageRequest;
 use crate::model::{Config, ConfigEntry};
 
-pub(crate) async fn page(visit: Visit) -> Response {
+pub(crate) async fn page(request: PageRequest) -> Response {
     let page = async {
-        let config: Config = visit.get("config").await?;
-        let part = visit.param("key").unwrap_or_default().to_lowercase();
-        let wanted = config.configs.iter().filter(|it| it.key.contains(&part));
-        let (defaults, set): (Vec<_>, Vec<_>) = wanted.partition(|it| it.origin == "default");
+        let config: Config = request.get("config").await?;
+        let part = request.param("key").unwrap_or_default().to_lowercase();
+        let matching = config.configs.iter().filter(|it| it.key.contains(&part));
+        let (defaults, set): (Vec<_>, Vec<_>) = matching.partition(|it| it.origin == "default");
         let lead = format!(
             "Of broker {}. Secrets are never shown.",
             config.source.broker
@@ -21,13 +21,13 @@ pub(crate) async fn page(visit: Visit) -> Response {
         let headings = ["Key", "Value", "Description"];
         let body = html! {
             (heading("Configuration", &lead))
-            (search(&visit, "Key contains", "key"))
-            (listing("Set explicitly", &headings, set.into_iter().map(row), "None."))
-            (listing("Defaults", &headings, defaults.into_iter().map(row), "None."))
+            (search(&request, "Key contains", "key"))
+            (table_card("Set explicitly", &headings, set.into_iter().map(row), "None."))
+            (table_card("Defaults", &headings, defaults.into_iter().map(row), "None."))
         };
-        Ok(Page::still("Configuration", body))
+        Ok(Page::fixed("Configuration", body))
     };
-    show(&visit, CONFIG, page).await
+    show(&request, CONFIG, page).await
 }
 
 fn row(it: &ConfigEntry) -> Markup {

@@ -3,39 +3,40 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
-use crate::console::frame::{GROUPS, Page, show};
-use crate::console::parts::{
-    ago, badge, card, facts, few, group_link, heading, listing, missing_brokers, pager,
-    partition_link, partitions, producer, search, subject, table, topic_link, txn_link,
+use crate::console::components::{
+    ago, badge, card, detail_heading, group_link, heading, labeled_values, missing_brokers, pager,
+    partition_link, partitions, producer, search, table, table_card, topic_link, truncated_list,
+    txn_link,
 };
-use crate::console::visit::Visit;
-use crate::console::words::{counted, number, or_dash};
-use crate::explain::segment;
+use crate::console::layout::{GROUPS, Page, show};
+use crate::console::page_request::PageRequest;
+use crate::console::text::{counted, number, or_dash};
+use crate::explain::encode_segment;
 use crate::model::{GroupDetail, GroupList, GroupOffsets};
 
 const ROWS_SHOWN: usize = 100;
 
-pub(crate) async fn list(visit: Visit) -> Response {
+pub(crate) async fn list(request: PageRequest) -> Response {
     let page = async {
-        let path = visit.passing(
+        let path = request.url_with_params(
             "groups",
             &["id_contains", "topic", "page_size", "page_token"],
         );
-        let list: GroupList = visit.get(&path).await?;
+        let list: GroupList = request.get(&path).await?;
         let lead = "Lag counts offsets, including transaction markers. A read_committed consumer \
                     can read only to the last stable offset.";
         let body = html! {
             (heading("Groups", lead))
-            (search(&visit, "Id contains", "id_contains"))
+            (search(&request, "Id contains", "id_contains"))
             .banners { (missing_brokers(&list.missing_brokers)) }
             .card {
                 (group_table(&list, "No groups found."))
-                (pager(&visit, counted(list.matched, "group"), list.next_page_token.as_ref()))
+                (pager(&request, counted(list.matched, "group"), list.next_page_token.as_ref()))
             }
         };
         Ok(Page::live("Groups", body))
     };
-    show(&visit, GROUPS, page).await
+    show(&request, GROUPS, page).await
 }
 
 /// The two lag cells. The first is highlighted if only a transaction holds the group back.
@@ -52,7 +53,7 @@ pub(super) fn group_table(list: &GroupList, empty: &str) -> Markup {
             td { (group_link(&it.group)) }
             td { (badge(&it.state)) @if it.pending_count > 0 { " " (badge("staged")) } }
             td { (it.group_type) }
-            td { (few(&it.topics, 3, |topic| topic_link(topic))) }
+            td { (truncated_list(&it.topics, 3, |topic| topic_link(topic))) }
             td.num { (number(it.member_count)) }
             (lags(it.lag, it.lag_to_last_stable))
         }
@@ -69,40 +70,41 @@ pub(super) fn group_table(list: &GroupList, empty: &str) -> Markup {
     table("Groups", &headings, rows, empty)
 }
 
-pub(crate) async fn one(visit: Visit) -> Response {
+pub(crate) async fn detail_page(request: PageRequest) -> Response {
     let page = async {
-        let id = visit.name("id");
-        let path = format!("groups/{}", segment(id));
-        let offsets = visit.passing(&format!("{path}/offsets"), &["page_size", "page_token"]);
+        let id = request.path_param("id");
+        let path = format!("groups/{}", encode_segment(id));
+        let offsets =
+            request.url_with_params(&format!("{path}/offsets"), &["page_size", "page_token"]);
         let (detail, offsets) = tokio::try_join!(
-            visit.get::<GroupDetail>(&path),
-            visit.get::<GroupOffsets>(&offsets)
+            request.get::<GroupDetail>(&path),
+            request.get::<GroupOffsets>(&offsets)
         )?;
         let it = &detail.summary;
         let body = html! {
-            (subject(&html! { a href=(GROUPS.1) { (GROUPS.0) } }, id, &html! {
+            (detail_heading(&html! { a href=(GROUPS.1) { (GROUPS.0) } }, id, &html! {
                 (badge(&it.state))
                 span.muted { "Coordinator: broker " (it.coordinator) }
                 span.muted { "Type: " (it.group_type) }
                 @if let Some(name) = &detail.protocol { span.muted { "Assignor: " (name) } }
                 @if let Some(epoch) = detail.group_epoch { span.muted { "Epoch: " (epoch) } }
             }))
-            (facts("stats", &[
+            (labeled_values("stats", &[
                 ("Members", &number(it.member_count)),
                 ("Lag to high watermark", &or_dash(it.lag)),
                 ("Lag to last stable offset", &or_dash(it.lag_to_last_stable)),
                 ("Staging transactions", &number(it.pending_count)),
             ]))
-            (committed(&visit, &offsets))
+            (committed(&request, &offsets))
             (staged(&offsets))
             (members(&detail))
         };
         Ok(Page::live(id, body))
     };
-    show(&visit, GROUPS, page).await
+    show(&request, GROUPS, page).await
 }
 
-fn committed(visit: &Visit, offsets: &GroupOffsets) -> Markup {
+fn committed(request: &PageRequest, offsets: &GroupOffsets) -> Markup {
     let rows = offsets.offsets.iter().map(|it| {
         html! {
             td {
@@ -123,7 +125,7 @@ fn committed(visit: &Visit, offsets: &GroupOffsets) -> Markup {
     ];
     let body = html! {
         (table("Committed offsets", &headings, rows, "The group has committed no offsets."))
-        (pager(visit, counted(offsets.matched, "offset"), offsets.next_page_token.as_ref()))
+        (pager(request, counted(offsets.matched, "offset"), offsets.next_page_token.as_ref()))
     };
     card("Committed offsets", &body)
 }
@@ -146,7 +148,7 @@ fn staged(offsets: &GroupOffsets) -> Markup {
         "Producer",
     ];
     let empty = "No open transaction has staged offsets for this group.";
-    listing("Staged offsets", &headings, rows.take(ROWS_SHOWN), empty)
+    table_card("Staged offsets", &headings, rows.take(ROWS_SHOWN), empty)
 }
 
 fn members(detail: &GroupDetail) -> Markup {
@@ -174,5 +176,5 @@ fn members(detail: &GroupDetail) -> Markup {
         }
     });
     let headings = ["Client id", "Host", "Assignment", "Member id"];
-    listing("Members", &headings, rows, "The group has no members.")
+    table_card("Members", &headings, rows, "The group has no members.")
 }

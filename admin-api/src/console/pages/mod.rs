@@ -15,10 +15,10 @@ pub(super) mod transactions;
 
 use axum::response::Response;
 
-use super::frame::{OVERVIEW, show};
-use super::visit::{Failed, Visit};
+use super::layout::{OVERVIEW, show};
+use super::page_request::{PageError, PageRequest};
 
-pub(super) async fn unknown(visit: Visit) -> Response {
-    let failed = Failed::new(404, "Not found", "the console has no such page");
-    show(&visit, OVERVIEW, async { Err(failed) }).await
+pub(super) async fn unknown(request: PageRequest) -> Response {
+    let error = PageError::new(404, "Not found", "the console has no such page");
+    show(&request, OVERVIEW, async { Err(error) }).await
 }

@@ -4,29 +4,29 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use super::{cluster, stuck, transactions};
-use crate::console::drawings::rate_chart;
-use crate::console::frame::{OVERVIEW, Page, show};
-use crate::console::parts::{badge, card, facts, heading, missing_slots, txn_path};
-use crate::console::visit::{Failed, Visit, optional, url};
-use crate::console::words::{counted, duration, number};
+use crate::console::charts::rate_chart;
+use crate::console::components::{badge, card, heading, labeled_values, missing_slots, txn_path};
+use crate::console::layout::{OVERVIEW, Page, show};
+use crate::console::page_request::{PageError, PageRequest, optional, url};
+use crate::console::text::{counted, duration, number};
 use crate::model::{Cluster, ClusterHealth, Findings, Summary};
 
 const FINDINGS_SHOWN: usize = 3;
 
-pub(crate) async fn page(visit: Visit) -> Response {
-    if visit.query().next().is_some() {
+pub(crate) async fn page(request: PageRequest) -> Response {
+    if request.query().next().is_some() {
         // This path has always taken the filters of the transaction list.
-        return Box::pin(transactions::page(visit)).await;
+        return Box::pin(transactions::page(request)).await;
     }
-    show(&visit, OVERVIEW, overview(&visit)).await
+    show(&request, OVERVIEW, overview(&request)).await
 }
 
-async fn overview(visit: &Visit) -> Result<Page, Failed> {
+async fn overview(request: &PageRequest) -> Result<Page, PageError> {
     let (found, summary, health, cluster) = tokio::try_join!(
-        visit.get::<Findings>("stuck"),
-        visit.get::<Summary>("summary/transactions"),
-        visit.get::<ClusterHealth>("health"),
-        async { optional(visit.get::<Cluster>("cluster").await) },
+        request.get::<Findings>("stuck"),
+        request.get::<Summary>("summary/transactions"),
+        request.get::<ClusterHealth>("health"),
+        async { optional(request.get::<Cluster>("cluster").await) },
     )?;
     let (outcomes, interval) = (&summary.outcomes, summary.interval_ms);
     let body = html! {
@@ -55,7 +55,7 @@ async fn overview(visit: &Visit) -> Result<Page, Failed> {
 fn problems(found: &Findings) -> Markup {
     html! {
         @if found.findings.is_empty() {
-            (stuck::none(found))
+            (stuck::no_findings(found))
         } @else {
             section.card.problem {
                 h2 { (counted(found.findings.len(), "transaction")) " blocking consumers" }
@@ -81,7 +81,7 @@ fn totals(summary: &Summary) -> Markup {
         } @else { "–" }
     };
     let pending = count("PrepareCommit") + count("PrepareAbort");
-    facts(
+    labeled_values(
         "stats",
         &[
             ("Open transactions", &number(count("Ongoing"))),

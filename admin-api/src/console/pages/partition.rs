@@ -3,34 +3,38 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
-use super::records::Window;
+use super::records::RecordPage;
 use super::topics::mirror_notice;
-use crate::console::drawings::{age_bar, pointer, strip};
-use crate::console::frame::{Page, TOPICS, show};
-use crate::console::parts::{
-    ago, badge, card, facts, listing, pager, producer, subject, table, topic_link, txn_link,
+use crate::console::charts::{age_bar, lso_label, offset_bar};
+use crate::console::components::{
+    ago, badge, card, detail_heading, labeled_values, pager, producer, table, table_card,
+    topic_link, txn_link,
 };
-use crate::console::visit::{Failed, Visit, url};
-use crate::console::words::{counted, number, or_dash};
-use crate::explain::segment;
+use crate::console::layout::{Page, TOPICS, show};
+use crate::console::page_request::{PageError, PageRequest, url};
+use crate::console::text::{counted, number, or_dash};
+use crate::explain::encode_segment;
 use crate::model::{AbortedList, LsoView, Producers, TopicDetail};
 
 const OPEN_SHOWN: usize = 20;
 
-pub(crate) async fn page(visit: Visit) -> Response {
-    show(&visit, TOPICS, partition(&visit)).await
+pub(crate) async fn page(request: PageRequest) -> Response {
+    show(&request, TOPICS, partition(&request)).await
 }
 
-async fn partition(visit: &Visit) -> Result<Page, Failed> {
-    let topic = format!("topics/{}", segment(visit.name("topic")));
-    let path = format!("{topic}/partitions/{}", segment(visit.name("partition")));
-    let view: LsoView = visit.get(&format!("{path}/lso")).await?;
-    let window = Window::read(visit, &path, &view).await;
-    let writers = visit.query().filter(|it| it.0 == "page_token");
+async fn partition(request: &PageRequest) -> Result<Page, PageError> {
+    let topic = format!("topics/{}", encode_segment(request.path_param("topic")));
+    let path = format!(
+        "{topic}/partitions/{}",
+        encode_segment(request.path_param("partition"))
+    );
+    let view: LsoView = request.get(&format!("{path}/lso")).await?;
+    let window = RecordPage::read(request, &path, &view).await;
+    let page_token = request.query().filter(|it| it.0 == "page_token");
     let paths = [
         url(
             &format!("{path}/producers"),
-            writers.chain([("page_size", "20")]),
+            page_token.chain([("page_size", "20")]),
         ),
         url(
             &format!("{path}/aborted"),
@@ -38,21 +42,21 @@ async fn partition(visit: &Visit) -> Result<Page, Failed> {
         ),
         format!("{topic}?page_size=1"),
     ];
-    let (writers, aborted, topic) = tokio::join!(
-        visit.get::<Producers>(&paths[0]),
-        visit.get::<AbortedList>(&paths[1]),
-        visit.get::<TopicDetail>(&paths[2]),
+    let (producer_list, aborted, topic) = tokio::join!(
+        request.get::<Producers>(&paths[0]),
+        request.get::<AbortedList>(&paths[1]),
+        request.get::<TopicDetail>(&paths[2]),
     );
     let name = format!("{}-{}", view.topic, view.partition);
     let parent = html! { a href=(TOPICS.1) { (TOPICS.0) } " / " (topic_link(&view.topic)) };
     let body = html! {
-        (subject(&parent, &name, &html! { span.muted { "Leader: broker " (view.source.broker) } }))
+        (detail_heading(&parent, &name, &html! { span.muted { "Leader: broker " (view.source.broker) } }))
         .banners { (mirror_notice(&topic?.summary.topic)) }
         (offsets(&view))
         (open_transactions(&view))
-        (window.browser(visit))
-        (producers(visit, &writers?))
-        @if let Ok(aborted) = &aborted { (aborted_ranges(visit, aborted)) }
+        (window.browser(request))
+        (producers(request, &producer_list?))
+        @if let Ok(aborted) = &aborted { (aborted_ranges(request, aborted)) }
     };
     Ok(Page::live(&name, body))
 }
@@ -61,12 +65,12 @@ fn offsets(view: &LsoView) -> Markup {
     let (start, stable) = (view.log_start_offset, view.last_stable_offset);
     html! {
         section.card.padded.log {
-            (facts("ends", &[
+            (labeled_values("ends", &[
                 ("Log start", &number(start)),
                 ("High watermark", &number(view.high_watermark)),
             ]))
-            (strip(start, stable, view.high_watermark))
-            (pointer(start, stable, view.high_watermark))
+            (offset_bar(start, stable, view.high_watermark))
+            (lso_label(start, stable, view.high_watermark))
             p.legend {
                 span.key.good { (number((stable - start).max(0))) " stable" }
                 span.key.warn { (number(view.held_back)) " held back from read_committed" }
@@ -100,7 +104,7 @@ fn open_transactions(view: &LsoView) -> Markup {
         "#First offset",
     ];
     let title = format!("Open transactions: {}", number(view.open_count));
-    listing(
+    table_card(
         &title,
         &headings,
         rows,
@@ -108,7 +112,7 @@ fn open_transactions(view: &LsoView) -> Markup {
     )
 }
 
-fn producers(visit: &Visit, list: &Producers) -> Markup {
+fn producers(request: &PageRequest, list: &Producers) -> Markup {
     let rows = list.producers.iter().map(|it| {
         html! {
             td { (producer(it.producer_id, it.producer_epoch)) }
@@ -132,14 +136,14 @@ fn producers(visit: &Visit, list: &Producers) -> Markup {
     let headings = ["Producer", window, "#Open from", "Last write"];
     let body = html! {
         (table("Producers", &headings, rows, "No idempotent producer has written here."))
-        (pager(visit, counted(list.matched, "producer"), list.next_page_token.as_ref()))
+        (pager(request, counted(list.matched, "producer"), list.next_page_token.as_ref()))
     };
     card("Producers", &body)
 }
 
-fn aborted_ranges(visit: &Visit, list: &AbortedList) -> Markup {
+fn aborted_ranges(request: &PageRequest, list: &AbortedList) -> Markup {
     let rows = list.aborted.iter().map(|it| {
-        let records = visit.instead_of("before", "offset", &it.first_offset.to_string());
+        let records = request.replace_param("before", "offset", &it.first_offset.to_string());
         html! {
             td.mono { (it.producer_id) }
             td.num { a href={ (records) "#records" } { (number(it.first_offset)) } }
@@ -150,7 +154,7 @@ fn aborted_ranges(visit: &Visit, list: &AbortedList) -> Markup {
         "Aborted transactions from this page on: {}",
         number(list.matched)
     );
-    listing(
+    table_card(
         &title,
         &["Producer", "#First offset", "#Marker offset"],
         rows,

@@ -2,9 +2,9 @@
 
 use maud::{Markup, html};
 
-use crate::console::parts::{badge, choice, field, table, time};
-use crate::console::visit::{Failed, Visit, url};
-use crate::console::words::{capital, counted, number};
+use crate::console::components::{badge, field, select_field, table, time};
+use crate::console::page_request::{PageError, PageRequest, url};
+use crate::console::text::{capitalize, counted, number};
 use crate::model::{LsoView, Payload, Record, RecordList};
 
 const RECORDS: u8 = 20;
@@ -12,19 +12,19 @@ const RECORDS: u8 = 20;
 const READS_MAX: usize = 24;
 
 /// The records that a page shows, and the offset that they were read from.
-pub(super) struct Window {
+pub(super) struct RecordPage {
     pub(super) offset: i64,
-    records: Result<RecordList, Failed>,
+    records: Result<RecordList, PageError>,
 }
 
-impl Window {
-    async fn from(visit: &Visit, partition: &str, offset: &str) -> Self {
+impl RecordPage {
+    async fn read_from(request: &PageRequest, partition: &str, offset: &str) -> Self {
         let limit = RECORDS.to_string();
-        let query = visit.query().filter(|it| it.0 == "isolation");
+        let query = request.query().filter(|it| it.0 == "isolation");
         let query = query.chain([("offset", offset), ("limit", &limit)]);
         Self {
             offset: offset.parse().unwrap_or(0),
-            records: visit
+            records: request
                 .get(&url(&format!("{partition}/records"), query))
                 .await,
         }
@@ -34,18 +34,18 @@ impl Window {
     /// parameter or the end of the log.
     ///
     /// Compaction leaves gaps and a log is read forward, so the start is found by bisection.
-    pub(super) async fn read(visit: &Visit, partition: &str, view: &LsoView) -> Self {
-        if let Some(offset) = visit.param("offset") {
-            return Self::from(visit, partition, offset).await;
+    pub(super) async fn read(request: &PageRequest, partition: &str, view: &LsoView) -> Self {
+        if let Some(offset) = request.param("offset") {
+            return Self::read_from(request, partition, offset).await;
         }
-        let end = match visit.param("isolation") {
+        let end = match request.param("isolation") {
             Some("read_committed") => view.last_stable_offset,
             _ => view.high_watermark,
         };
-        let before = visit.param("before").and_then(|it| it.parse().ok());
+        let before = request.param("before").and_then(|it| it.parse().ok());
         let end = before.unwrap_or(end).min(end).max(view.log_start_offset);
         let back = |span: i64| end.saturating_sub(span).max(view.log_start_offset);
-        let mut best = Self::from(visit, partition, &back(RECORDS.into()).to_string()).await;
+        let mut best = Self::read_from(request, partition, &back(RECORDS.into()).to_string()).await;
         // A page from this offset ends before `end`.
         let mut too_early = None;
         for _ in 1..READS_MAX {
@@ -58,7 +58,7 @@ impl Window {
             if found >= usize::from(RECORDS / 2) || start == best.offset {
                 break;
             }
-            let tried = Self::from(visit, partition, &start.to_string()).await;
+            let tried = Self::read_from(request, partition, &start.to_string()).await;
             let reaches_end = |it: &RecordList| it.next_offset.is_none_or(|next| next >= end);
             if tried.records.as_ref().is_ok_and(reaches_end) {
                 best = tried;
@@ -69,7 +69,7 @@ impl Window {
         best
     }
 
-    pub(super) fn browser(&self, visit: &Visit) -> Markup {
+    pub(super) fn browser(&self, request: &PageRequest) -> Markup {
         let levels = [
             ("", "read_uncommitted"),
             ("read_committed", "read_committed"),
@@ -84,18 +84,18 @@ impl Window {
         ];
         let link =
             |text: &str, page: String| html! { a.button href={ (page) "#records" } { (text) } };
-        let from = |offset: &str| visit.instead_of("before", "offset", offset);
-        let older = visit.instead_of("offset", "before", &self.offset.to_string());
+        let from = |offset: &str| request.replace_param("before", "offset", offset);
+        let older = request.replace_param("offset", "before", &self.offset.to_string());
         html! {
             section.card #records {
                 h2 { "Records" }
                 form.filters action="#records" {
-                    (field(visit, "From offset", "offset"))
-                    (choice(visit, "Isolation", "isolation", &levels))
+                    (field(request, "From offset", "offset"))
+                    (select_field(request, "Isolation", "isolation", &levels))
                     button { "Show" }
                 }
                 @match &self.records {
-                    Err(failed) => { p.notice.bad { (capital(&failed.detail)) "." } }
+                    Err(error) => { p.notice.bad { (capitalize(&error.detail)) "." } }
                     Ok(list) => {
                         @let rows = list.records.iter().map(record);
                         (table("Records", &headings, rows, "No records."))
@@ -110,7 +110,7 @@ impl Window {
                             @if let Some(next) = list.next_offset {
                                 (link("Newer", from(&next.to_string())))
                             }
-                            @if visit.param("offset").or(visit.param("before")).is_some() {
+                            @if request.param("offset").or(request.param("before")).is_some() {
                                 (link("Newest", from("")))
                             }
                         }

@@ -4,22 +4,24 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 
 use super::abort;
-use crate::console::drawings::age_bar;
-use crate::console::frame::{Page, STUCK, show};
-use crate::console::parts::{
-    badge, choice, client, facts, group_link, heading, missing_brokers, missing_slots,
-    partition_link, partition_path, producer, table, txn_link,
+use crate::console::charts::age_bar;
+use crate::console::components::{
+    badge, client, group_link, heading, labeled_values, missing_brokers, missing_slots,
+    partition_link, partition_path, producer, select_field, table, txn_link,
 };
-use crate::console::visit::Visit;
-use crate::console::words::{counted, duration, number, or_dash, shortened};
+use crate::console::layout::{Page, STUCK, show};
+use crate::console::page_request::PageRequest;
+use crate::console::text::{counted, duration, number, or_dash, truncate};
 use crate::model::{Finding, Findings, PassOutcome};
 
 /// Partitions and groups that are shown of each finding.
 const SHOWN: usize = 8;
 
-pub(crate) async fn page(visit: Visit) -> Response {
+pub(crate) async fn page(request: PageRequest) -> Response {
     let page = async {
-        let found: Findings = visit.get(&visit.passing("stuck", &["min_age_ms"])).await?;
+        let found: Findings = request
+            .get(&request.url_with_params("stuck", &["min_age_ms"]))
+            .await?;
         let lead = "A read_committed consumer cannot read past the first record of an open \
                     transaction.";
         let ages = [
@@ -31,7 +33,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
         let body = html! {
             (heading("Stuck consumers", lead))
             form.filters {
-                (choice(&visit, "Minimum age", "min_age_ms", &ages))
+                (select_field(&request, "Minimum age", "min_age_ms", &ages))
                 button { "Apply" }
             }
             .banners {
@@ -43,25 +45,25 @@ pub(crate) async fn page(visit: Visit) -> Response {
                 @if found.truncated { p.notice.warn { "There may be more than are shown here." } }
             }
             @for one in &found.findings { (finding(one)) }
-            @if found.findings.is_empty() { (none(&found)) }
+            @if found.findings.is_empty() { (no_findings(&found)) }
         };
         Ok(Page::live("Stuck consumers", body))
     };
-    show(&visit, STUCK, page).await
+    show(&request, STUCK, page).await
 }
 
-pub(crate) async fn reconcile(visit: Visit) -> Response {
+pub(crate) async fn reconcile(request: PageRequest) -> Response {
     let body = serde_json::json!({ "reason": "requested in the console" });
-    match visit.post::<PassOutcome>("reconcile/run", body).await {
+    match request.post::<PassOutcome>("reconcile/run", body).await {
         Ok(_) => Redirect::to(STUCK.1).into_response(),
-        Err(failed) => show(&visit, STUCK, async { Err(failed) }).await,
+        Err(error) => show(&request, STUCK, async { Err(error) }).await,
     }
 }
 
-pub(super) fn none(found: &Findings) -> Markup {
-    let is_whole = found.missing_brokers.is_empty() && found.missing_slots.is_empty();
+pub(super) fn no_findings(found: &Findings) -> Markup {
+    let is_complete = found.missing_brokers.is_empty() && found.missing_slots.is_empty();
     html! {
-        @if is_whole && found.missing_partitions == 0 && !found.truncated {
+        @if is_complete && found.missing_partitions == 0 && !found.truncated {
             p.notice.good {
                 strong { "No stuck consumers. " }
                 "No transaction has blocked a partition or a group"
@@ -122,7 +124,7 @@ fn finding(it: &Finding) -> Markup {
         article.card.problem {
             h2 { (headline(it)) " " (badge(&it.cause)) }
             p.padded { (cause(it)) " " (it.next.text) }
-            (facts("facts", &[
+            (labeled_values("facts", &[
                 ("Records held up", &held_back),
                 (if it.txn_seq.is_some() { "Age" } else { "Since its last write" }, &age),
                 ("Producer", &producer(it.producer_id, it.producer_epoch)),
@@ -146,7 +148,7 @@ fn groups(it: &Finding) -> Markup {
         ["Group", "#Members", "#Held up"],
         "No group reads these partitions.",
     );
-    html! { div { (table("Groups", &headings, rows, empty)) (more(it.groups.len(), "group")) } }
+    html! { div { (table("Groups", &headings, rows, empty)) (more_note(it.groups.len(), "group")) } }
 }
 
 fn held_partitions(it: &Finding) -> Markup {
@@ -166,12 +168,12 @@ fn held_partitions(it: &Finding) -> Markup {
     html! {
         div {
             (table("Partitions", &headings, rows, "It has written no records."))
-            (more(it.partition_count, "partition"))
+            (more_note(it.partition_count, "partition"))
         }
     }
 }
 
-fn more(count: usize, thing: &str) -> Markup {
+fn more_note(count: usize, thing: &str) -> Markup {
     html! {
         @if count > SHOWN { p.empty { "and " (counted(count - SHOWN, &format!("more {thing}"))) } }
     }
@@ -190,7 +192,7 @@ fn remedies(it: &Finding) -> Markup {
                             @if let Some(line) = &remedy.command { code.line { (line) } }
                             @else if let Some(line) = &remedy.request {
                                 @let body = remedy.body.as_deref().unwrap_or_default();
-                                code.line { (shortened(line, 1_000)) " " (body) }
+                                code.line { (truncate(line, 1_000)) " " (body) }
                             }
                         }
                     }

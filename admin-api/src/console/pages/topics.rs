@@ -4,20 +4,21 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use super::groups;
-use crate::console::drawings::strip;
-use crate::console::frame::{Page, TOPICS, TRANSACTIONS, show};
-use crate::console::parts::{
-    badge, card, facts, heading, listing, pager, partition_link, search, subject, table, topic_link,
+use crate::console::charts::offset_bar;
+use crate::console::components::{
+    badge, card, detail_heading, heading, labeled_values, pager, partition_link, search, table,
+    table_card, topic_link,
 };
-use crate::console::visit::{Visit, url};
-use crate::console::words::{counted, number};
-use crate::explain::segment;
+use crate::console::layout::{Page, TOPICS, TRANSACTIONS, show};
+use crate::console::page_request::{PageRequest, url};
+use crate::console::text::{counted, number};
+use crate::explain::encode_segment;
 use crate::model::{GroupList, LedPartition, Topic, TopicDetail, TopicList};
 
-pub(crate) async fn list(visit: Visit) -> Response {
+pub(crate) async fn list(request: PageRequest) -> Response {
     let page = async {
-        let path = visit.passing("topics", &["name_contains", "page_size", "page_token"]);
-        let list: TopicList = visit.get(&path).await?;
+        let path = request.url_with_params("topics", &["name_contains", "page_size", "page_token"]);
+        let list: TopicList = request.get(&path).await?;
         let rows = list.topics.iter().map(|it| {
             html! {
                 td {
@@ -33,15 +34,15 @@ pub(crate) async fn list(visit: Visit) -> Response {
         let headings = ["Topic", "#Partitions", "#Offsets", "#Held back"];
         let body = html! {
             (heading("Topics", "Offset counts include transaction markers and aborted records."))
-            (search(&visit, "Name contains", "name_contains"))
+            (search(&request, "Name contains", "name_contains"))
             .card {
                 (table("Topics", &headings, rows, "No topics found."))
-                (pager(&visit, counted(list.matched, "topic"), list.next_page_token.as_ref()))
+                (pager(&request, counted(list.matched, "topic"), list.next_page_token.as_ref()))
             }
         };
         Ok(Page::live("Topics", body))
     };
-    show(&visit, TOPICS, page).await
+    show(&request, TOPICS, page).await
 }
 
 fn held_back(offsets: i64) -> Markup {
@@ -59,23 +60,23 @@ pub(super) fn mirror_notice(topic: &Topic) -> Markup {
     }
 }
 
-pub(crate) async fn one(visit: Visit) -> Response {
+pub(crate) async fn detail_page(request: PageRequest) -> Response {
     let page = async {
-        let name = visit.name("topic");
-        let path = format!("topics/{}", segment(name));
+        let name = request.path_param("topic");
+        let path = format!("topics/{}", encode_segment(name));
         let (path, readers) = (
-            visit.passing(&path, &["page_size", "page_token"]),
+            request.url_with_params(&path, &["page_size", "page_token"]),
             url("groups", [("topic", name)]),
         );
         let (detail, readers) = tokio::try_join!(
-            visit.get::<TopicDetail>(&path),
-            visit.get::<GroupList>(&readers)
+            request.get::<TopicDetail>(&path),
+            request.get::<GroupList>(&readers)
         )?;
         let (it, topic) = (&detail.summary, &detail.summary.topic);
         let configs = topic.configs.iter();
         let configs = configs.map(|(key, value)| html! { td.mono { (key) } td.id { (value) } });
         let body = html! {
-            (subject(&html! { a href=(TOPICS.1) { (TOPICS.0) } }, name, &html! {
+            (detail_heading(&html! { a href=(TOPICS.1) { (TOPICS.0) } }, name, &html! {
                 @if topic.mirror { (badge("mirror")) }
                 a.button href=(url(TRANSACTIONS.1, [("topic", name)])) { "Open transactions" }
             }))
@@ -85,28 +86,28 @@ pub(crate) async fn one(visit: Visit) -> Response {
                     p.notice.bad { "Unavailable: " (counted(it.unavailable_count, "partition")) }
                 }
             }
-            (facts("stats", &[
+            (labeled_values("stats", &[
                 ("Partitions", &number(topic.partition_count)),
                 ("Offsets", &number(it.offsets)),
                 ("Held back", &held_back(it.held_back)),
                 ("Groups", &number(readers.matched)),
             ]))
-            (partition_table(&visit, &detail))
+            (partition_table(&request, &detail))
             (card("Groups", &groups::group_table(&readers, "No group reads this topic.")))
-            (listing("Configs", &["Key", "Value"], configs, "The broker's defaults apply."))
+            (table_card("Configs", &["Key", "Value"], configs, "The broker's defaults apply."))
         };
         Ok(Page::live(name, body))
     };
-    show(&visit, TOPICS, page).await
+    show(&request, TOPICS, page).await
 }
 
-fn partition_table(visit: &Visit, detail: &TopicDetail) -> Markup {
+fn partition_table(request: &PageRequest, detail: &TopicDetail) -> Markup {
     let topic = &detail.summary.topic;
     let row = |it: &LedPartition| {
         html! {
             td { (partition_link(&topic.name, it.partition)) }
             td.num { (it.leader) }
-            td.drawing { (strip(it.log_start_offset, it.last_stable_offset, it.high_watermark)) }
+            td.drawing { (offset_bar(it.log_start_offset, it.last_stable_offset, it.high_watermark)) }
             td.num { (number(it.log_start_offset)) }
             td.num { (number(it.last_stable_offset)) }
             td.num { (number(it.high_watermark)) }
@@ -125,7 +126,7 @@ fn partition_table(visit: &Visit, detail: &TopicDetail) -> Markup {
     let (rows, total) = (detail.partitions.iter().map(row), topic.partition_count);
     let body = html! {
         (table("Partitions", &headings, rows, "No partition is available."))
-        (pager(visit, counted(total, "partition"), detail.next_page_token.as_ref()))
+        (pager(request, counted(total, "partition"), detail.next_page_token.as_ref()))
     };
     card("Partitions", &body)
 }

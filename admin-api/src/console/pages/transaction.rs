@@ -4,44 +4,47 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use super::{abort, transactions};
-use crate::console::drawings::timeline;
-use crate::console::frame::{Page, TRANSACTIONS, show};
-use crate::console::parts::{
-    ago, badge, card, client, facts, group_link, listing, pager, partition_link, producer, subject,
-    table, time,
+use crate::console::charts::timeline;
+use crate::console::components::{
+    ago, badge, card, client, detail_heading, group_link, labeled_values, pager, partition_link,
+    producer, table, table_card, time,
 };
-use crate::console::visit::{Failed, Visit, optional, url};
-use crate::console::words::{number, or_dash};
-use crate::explain::segment;
+use crate::console::layout::{Page, TRANSACTIONS, show};
+use crate::console::page_request::{PageError, PageRequest, optional, url};
+use crate::console::text::{number, or_dash};
+use crate::explain::encode_segment;
 use crate::model::{History, Timeline, TransactionDetail};
 
 const PARTITIONS_SHOWN: usize = 100;
 const JSON_LINES_SHOWN: usize = 500;
 
-pub(crate) async fn page(visit: Visit) -> Response {
-    show(&visit, TRANSACTIONS, transaction(&visit)).await
+pub(crate) async fn page(request: PageRequest) -> Response {
+    show(&request, TRANSACTIONS, transaction(&request)).await
 }
 
-async fn transaction(visit: &Visit) -> Result<Page, Failed> {
-    let id = visit.name("id");
-    let path = format!("transactions/{}", segment(id));
-    let (older, wanted) = (
-        visit.query().filter(|it| it.0 == "page_token"),
-        visit.passing(&format!("{path}/timeline"), &["txn_seq"]),
+async fn transaction(request: &PageRequest) -> Result<Page, PageError> {
+    let id = request.path_param("id");
+    let path = format!("transactions/{}", encode_segment(id));
+    let (page_token, timeline_path) = (
+        request.query().filter(|it| it.0 == "page_token"),
+        request.url_with_params(&format!("{path}/timeline"), &["txn_seq"]),
     );
-    let history = url(&format!("{path}/history"), older.chain([("limit", "20")]));
-    let (detail, course, history) = tokio::try_join!(
-        async { optional(visit.get::<TransactionDetail>(&path).await) },
-        async { optional(visit.get::<Timeline>(&wanted).await) },
-        visit.get::<History>(&history),
+    let history = url(
+        &format!("{path}/history"),
+        page_token.chain([("limit", "20")]),
+    );
+    let (detail, txn_timeline, history) = tokio::try_join!(
+        async { optional(request.get::<TransactionDetail>(&path).await) },
+        async { optional(request.get::<Timeline>(&timeline_path).await) },
+        request.get::<History>(&history),
     )?;
     let parent = html! { a href=(TRANSACTIONS.1) { (TRANSACTIONS.0) } };
     let body = html! {
         @if let Some(detail) = &detail {
             @let it = &detail.transaction;
             @let seq = it.txn_seq.to_string();
-            @let is_latest = visit.param("txn_seq").is_none_or(|wanted| wanted == seq);
-            (subject(&parent, id, &html! {
+            @let is_latest = request.param("txn_seq").is_none_or(|requested| requested == seq);
+            (detail_heading(&parent, id, &html! {
                 @if is_latest { (transactions::state(it, detail.source.as_of_ms)) }
                 @if is_latest && it.state == "Ongoing" {
                     (abort::button(id, (it.producer_id, it.producer_epoch), it.txn_seq))
@@ -49,18 +52,18 @@ async fn transaction(visit: &Visit) -> Result<Page, Failed> {
             }))
             @if is_latest { (summary(detail)) } @else {
                 p.notice.info {
-                    @if course.is_some() { "This is an earlier transaction of this id. " }
+                    @if txn_timeline.is_some() { "This is an earlier transaction of this id. " }
                     @else { "The history does not have that transaction. " }
-                    a href=(visit.with("txn_seq", "")) { "Show the latest" }
+                    a href=(request.with_param("txn_seq", "")) { "Show the latest" }
                 }
             }
-            div { @if let Some(course) = &course { (drawn(course)) } }
+            div { @if let Some(txn_timeline) = &txn_timeline { (timeline_card(txn_timeline)) } }
             div { @if is_latest { (open_partitions(detail)) (staged(detail)) } }
         } @else {
-            (subject(&parent, id, &badge("expired")))
+            (detail_heading(&parent, id, &badge("expired")))
             p.notice.info { "This transactional id has expired. Only its history remains." }
         }
-        (transitions(visit, &history))
+        (transitions(request, &history))
         @if let Some(detail) = &detail { (slot(detail)) }
     };
     Ok(Page::live(id, body))
@@ -72,7 +75,7 @@ fn summary(detail: &TransactionDetail) -> Markup {
     html! {
         section.card {
             p.padded { (it.next.text) }
-            (facts("facts", &[
+            (labeled_values("facts", &[
                 ("Age and timeout", &transactions::age(it)),
                 ("Producer", &producer(it.producer_id, it.producer_epoch)),
                 ("Client", &client(it.client.as_ref())),
@@ -83,16 +86,16 @@ fn summary(detail: &TransactionDetail) -> Markup {
     }
 }
 
-fn drawn(course: &Timeline) -> Markup {
+fn timeline_card(txn_timeline: &Timeline) -> Markup {
     let body = html! {
         p.padded {
-            "It began at " (time(course.start_ms)) " UTC. "
-            @if let Some(reason) = &course.reason { strong { (reason) } }
+            "It began at " (time(txn_timeline.start_ms)) " UTC. "
+            @if let Some(reason) = &txn_timeline.reason { strong { (reason) } }
         }
-        (timeline(course))
+        (timeline(txn_timeline))
     };
     card(
-        &format!("Timeline of transaction {}", course.txn_seq),
+        &format!("Timeline of transaction {}", txn_timeline.txn_seq),
         &body,
     )
 }
@@ -136,7 +139,7 @@ fn open_partitions(detail: &TransactionDetail) -> Markup {
             number(count)
         ),
     };
-    listing(
+    table_card(
         &title,
         &headings,
         unknown.chain(known).take(PARTITIONS_SHOWN),
@@ -160,18 +163,18 @@ fn staged(detail: &TransactionDetail) -> Markup {
     );
     html! {
         @if !detail.staged.is_empty() {
-            (listing("Staged offsets", &headings, rows, "No offsets are staged."))
+            (table_card("Staged offsets", &headings, rows, "No offsets are staged."))
         }
     }
 }
 
-fn transitions(visit: &Visit, history: &History) -> Markup {
+fn transitions(request: &PageRequest, history: &History) -> Markup {
     let rows = history.transitions.iter().rev().map(|it| {
         html! {
             td { (time(it.at_ms)) }
             td.num {
                 @if matches!(&*it.to, "Empty" | "Dead") { span.muted { "–" } }
-                @else { a href=(visit.with("txn_seq", &it.txn_seq.to_string())) { (it.txn_seq) } }
+                @else { a href=(request.with_param("txn_seq", &it.txn_seq.to_string())) { (it.txn_seq) } }
             }
             td { (badge(if it.cause == "expired" { "expired" } else { &it.to })) }
             td.wide {
@@ -184,7 +187,7 @@ fn transitions(visit: &Visit, history: &History) -> Markup {
     let headings = ["Time (UTC)", "#Transaction", "New state", "Cause", "#Epoch"];
     let body = html! {
         (table("History", &headings, rows, "No transitions are recorded."))
-        (pager(visit, "Newest first", history.next_page_token.as_ref()))
+        (pager(request, "Newest first", history.next_page_token.as_ref()))
     };
     card("History", &body)
 }

@@ -3,14 +3,14 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
-use crate::console::drawings::age_bar;
-use crate::console::frame::{Page, TRANSACTIONS, show};
-use crate::console::parts::{
-    ago, badge, choice, few, field, group_link, heading, missing_slots, pager, partitions,
-    producer, table, txn_link,
+use crate::console::charts::age_bar;
+use crate::console::components::{
+    ago, badge, field, group_link, heading, missing_slots, pager, partitions, producer,
+    select_field, table, truncated_list, txn_link,
 };
-use crate::console::visit::{Visit, url};
-use crate::console::words::counted;
+use crate::console::layout::{Page, TRANSACTIONS, show};
+use crate::console::page_request::{PageRequest, url};
+use crate::console::text::counted;
 use crate::model::{Transaction, TransactionList};
 
 pub(super) const STATES: [&str; 6] = [
@@ -32,14 +32,14 @@ const FIELDS: [&str; 7] = [
     "page_token",
 ];
 
-pub(crate) async fn page(visit: Visit) -> Response {
+pub(crate) async fn page(request: PageRequest) -> Response {
     let page = async {
         let defaults = [("sort", "-age"), ("page_size", "50")];
         let defaults = defaults
             .into_iter()
-            .filter(|it| visit.param(it.0).is_none());
-        let path = url("transactions", visit.query().chain(defaults));
-        let list: TransactionList = visit.get(&path).await?;
+            .filter(|it| request.param(it.0).is_none());
+        let path = url("transactions", request.query().chain(defaults));
+        let list: TransactionList = request.get(&path).await?;
         let headings = [
             "Transactional id",
             "State",
@@ -53,7 +53,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
             .transactions
             .iter()
             .map(|it| row(it, list.source.as_of_ms));
-        let is_filtered = visit.query().any(|it| it.0 != "sort");
+        let is_filtered = request.query().any(|it| it.0 != "sort");
         let empty = if is_filtered {
             "No transactional id matches these filters."
         } else {
@@ -62,19 +62,19 @@ pub(crate) async fn page(visit: Visit) -> Response {
         let total = counted(list.matched, "transactional id");
         let body = html! {
             (heading("Transactions", "Each transactional id with its latest transaction."))
-            (filters(&visit, is_filtered))
+            (filters(&request, is_filtered))
             .banners { (missing_slots(&list.missing_slots)) }
             .card {
                 (table("Transactions", &headings, rows, empty))
-                (pager(&visit, total, list.next_page_token.as_ref()))
+                (pager(&request, total, list.next_page_token.as_ref()))
             }
         };
         Ok(Page::live("Transactions", body))
     };
-    show(&visit, TRANSACTIONS, page).await
+    show(&request, TRANSACTIONS, page).await
 }
 
-fn filters(visit: &Visit, is_filtered: bool) -> Markup {
+fn filters(request: &PageRequest, is_filtered: bool) -> Markup {
     let states: Vec<_> = [("", "Any")]
         .into_iter()
         .chain(STATES.map(|it| (it, it)))
@@ -92,14 +92,14 @@ fn filters(visit: &Visit, is_filtered: bool) -> Markup {
     ];
     html! {
         form.filters role="search" action=(TRANSACTIONS.1) {
-            (field(visit, "Id contains", "id_contains"))
-            (choice(visit, "State", "state", &states))
-            (field(visit, "Topic", "topic"))
-            (field(visit, "Group", "group"))
-            (choice(visit, "Minimum age", "min_age_ms", &ages))
-            (choice(visit, "Sort by", "sort", &orders))
-            @for (name, _) in visit.query().filter(|it| !FIELDS.contains(&it.0)) {
-                (field(visit, name, name))
+            (field(request, "Id contains", "id_contains"))
+            (select_field(request, "State", "state", &states))
+            (field(request, "Topic", "topic"))
+            (field(request, "Group", "group"))
+            (select_field(request, "Minimum age", "min_age_ms", &ages))
+            (select_field(request, "Sort by", "sort", &orders))
+            @for (name, _) in request.query().filter(|it| !FIELDS.contains(&it.0)) {
+                (field(request, name, name))
             }
             button.primary { "Apply" }
             @if is_filtered { a.button href=(TRANSACTIONS.1) { "Clear" } }
@@ -125,7 +125,7 @@ fn row(it: &Transaction, now_ms: i64) -> Markup {
         td { (state(it, now_ms)) }
         td { (age(it)) }
         td { (partitions(&it.partitions)) }
-        td { (few(&it.groups, 3, |group| group_link(group))) }
+        td { (truncated_list(&it.groups, 3, |group| group_link(group))) }
         td { (producer(it.producer_id, it.producer_epoch)) }
         td { (ago(it.last_update_ms, now_ms)) }
     }

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn an_assignment_is_bounded_by_its_bytes() {
+    fn truncated_assignment_is_rejected() {
         let whole = b"\0\0\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\x03\0\0\0\x05";
         assert_eq!(
             partitions(whole),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_topics_are_as_unknown() {
+    fn subscription_with_too_many_topics_is_treated_as_unknown() {
         let names = |count: u32| {
             let mut metadata = b"\0\0".to_vec();
             metadata.extend(count.to_be_bytes());
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_read_and_nonsense_is_refused() {
+    fn topics_are_parsed_and_malformed_metadata_is_rejected() {
         let good = b"\0\x01\0\0\0\x02\0\x01t\0\x02uv\xff\xff\xff\xff";
         assert_eq!(parse(good), Some(vec!["t".into(), "uv".into()]));
         assert_eq!(parse(b"\0\0\0\0\0\0"), Some(vec![]));

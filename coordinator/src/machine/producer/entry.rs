@@ -57,7 +57,7 @@ pub(super) enum TxnChange {
 
 /// Why a batch is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum Rejection {
     StaleEpoch,
     OutOfOrder,
     InvalidTxnState,
@@ -94,19 +94,19 @@ impl ProducerEntry {
 
     /// Validates a data batch that is not a duplicate. Checks the epoch, the sequence and then the
     /// transaction, in the order of Kafka's `ProducerAppendInfo`.
-    pub(super) fn follow(&self, batch: &BatchMeta) -> Result<(), Refusal> {
+    pub(super) fn validate(&self, batch: &BatchMeta) -> Result<(), Rejection> {
         if batch.producer_epoch < self.epoch {
-            return Err(Refusal::StaleEpoch);
+            return Err(Rejection::StaleEpoch);
         }
         let next = match self.window.last_seq() {
             Some(last) if batch.producer_epoch == self.epoch => last.plus(1),
             _ => Sequence(0),
         };
         if batch.first_seq != next {
-            return Err(Refusal::OutOfOrder);
+            return Err(Rejection::OutOfOrder);
         }
         if self.current_txn_first_offset.is_some() && !batch.is_transactional {
-            return Err(Refusal::InvalidTxnState);
+            return Err(Rejection::InvalidTxnState);
         }
         Ok(())
     }
@@ -114,7 +114,7 @@ impl ProducerEntry {
     /// Whether a marker is redundant (`INV-T3`). It is if this marker or a later one was applied,
     /// or if the producer has a higher epoch and no open transaction, which leaves nothing to end
     /// or fence. A marker without a transaction number is validated by its epochs only.
-    pub(super) fn has_ended(&self, epoch: ProducerEpoch, marker: &MarkerInfo) -> bool {
+    pub(super) fn is_redundant_marker(&self, epoch: ProducerEpoch, marker: &MarkerInfo) -> bool {
         let Some(txn_seq) = marker.txn_seq else {
             return false;
         };
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_stays_small() {
+    fn producer_entry_is_at_most_240_bytes() {
         // A partition may hold very many idle producers for a day.
         assert!(
             size_of::<ProducerEntry>() <= 240,

@@ -44,12 +44,12 @@ impl IdBlock {
             return Err(IdBlockError::Exhausted(next_block));
         }
         let base = (i64::from(broker.0) + 1) * LOCAL_MAX;
-        let behind = next_block + BLOCK_LEN;
+        let next_start = next_block + BLOCK_LEN;
         let block = Self {
             next: base + next_block,
-            end: base + behind,
+            end: base + next_start,
         };
-        Ok((block, behind))
+        Ok((block, next_start))
     }
 
     /// The next id of the block.
@@ -72,7 +72,7 @@ impl IdBlock {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct IdBlocks {
     current: Option<IdBlock>,
-    ahead: Option<IdBlock>,
+    prefetched: Option<IdBlock>,
 }
 
 impl IdBlocks {
@@ -81,14 +81,14 @@ impl IdBlocks {
         if let Some(id) = self.current.as_mut().and_then(IdBlock::take) {
             return Some(id);
         }
-        self.current = self.ahead.take();
+        self.current = self.prefetched.take();
         self.current.as_mut().and_then(IdBlock::take)
     }
 
     /// Whether to reserve another block: none is prefetched, and the current one is 90% used.
     pub fn wants_block(&self) -> bool {
         let left = self.current.as_ref().map_or(0, IdBlock::remaining);
-        self.ahead.is_none() && left <= BLOCK_LEN / 10
+        self.prefetched.is_none() && left <= BLOCK_LEN / 10
     }
 
     /// Adds a durably reserved block. Reserve one only when [`Self::wants_block`] is true.
@@ -100,7 +100,7 @@ impl IdBlocks {
         {
             self.current = Some(block);
         } else {
-            self.ahead = Some(block);
+            self.prefetched = Some(block);
         }
     }
 }
@@ -112,17 +112,17 @@ mod tests {
     #[test]
     fn first_ids_of_brokers() {
         for (broker, first) in [(0, 1_099_511_627_776), (1, 2_199_023_255_552)] {
-            let (mut block, behind) = IdBlock::reserve(BrokerId(broker), 0).unwrap();
+            let (mut block, next_start) = IdBlock::reserve(BrokerId(broker), 0).unwrap();
             assert_eq!(block.take(), Some(ProducerId(first)));
-            assert_eq!((behind, block.remaining()), (1000, 999));
+            assert_eq!((next_start, block.remaining()), (1000, 999));
         }
-        let (mut block, behind) = IdBlock::reserve(BrokerId(0), 3).unwrap();
+        let (mut block, next_start) = IdBlock::reserve(BrokerId(0), 3).unwrap();
         assert_eq!(block.take(), Some(ProducerId(1_099_511_627_779)));
-        assert_eq!(behind, 1003);
+        assert_eq!(next_start, 1003);
     }
 
     #[test]
-    fn limits() {
+    fn reserve_rejects_out_of_range_broker_or_block() {
         assert_eq!(
             IdBlock::reserve(BrokerId(-1), 0),
             Err(IdBlockError::BrokerId(-1))
@@ -136,8 +136,8 @@ mod tests {
             Err(IdBlockError::Negative(-1))
         );
         let last = 1_099_511_627_776 - 1000;
-        let (mut block, behind) = IdBlock::reserve(BrokerId(8190), last).unwrap();
-        assert_eq!(behind, 1_099_511_627_776);
+        let (mut block, next_start) = IdBlock::reserve(BrokerId(8190), last).unwrap();
+        assert_eq!(next_start, 1_099_511_627_776);
         let ids: Vec<ProducerId> = std::iter::from_fn(|| block.take()).collect();
         assert_eq!(ids.len(), 1000);
         // The largest ID, 8192 * 2^40 - 1, is below 2^53.
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_is_wanted_at_ninety_percent_and_only_once() {
+    fn next_block_is_prefetched_once_at_ninety_percent() {
         let mut blocks = IdBlocks::default();
         assert!(blocks.wants_block());
         assert_eq!(blocks.take(), None);

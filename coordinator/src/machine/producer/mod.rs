@@ -7,7 +7,7 @@
 
 pub mod entry;
 pub mod id_block;
-pub mod refused;
+pub mod rejected;
 mod reuse;
 mod states;
 pub mod txn_index;
@@ -25,6 +25,10 @@ pub use window::{BatchMetadata, WINDOW_LEN, Window};
 
 use store_adapter::batch::BatchHeader;
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
+
+// Released names.
+#[doc(hidden)]
+pub use self::rejected as refused;
 
 /// The content of a transaction marker (a COMMIT or ABORT control record).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,9 @@ use store_adapter::ids::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 use uuid::Uuid;
 
 use super::*;
-use crate::volume::format::{ProducerSnapshot, TxnIndexSnapshot, Writer, decode, encode, restore};
+use crate::volume::format::{
+    ProducerSnapshot, SnapshotWriter, TxnIndexSnapshot, decode, encode, restore,
+};
 
 const LIMIT_MS: i64 = 100;
 const PRODUCERS: [i64; 4] = [-1, 3, 4, 5];
@@ -15,15 +17,15 @@ enum Seq {
     Next,
     Zero,
     /// The sequence range of the batch this many batches ago.
-    Repeat(usize),
+    Duplicate(usize),
     /// The next sequence plus this delta.
-    Off(i32),
+    Skewed(i32),
     NearTheWrap,
 }
 
 #[derive(Debug, Clone)]
 enum Step {
-    Order {
+    Produce {
         pid: usize,
         epoch: i16,
         seq: Seq,
@@ -53,8 +55,8 @@ fn seq() -> impl Strategy<Value = Seq> {
     prop_oneof![
         8 => Just(Seq::Next),
         2 => Just(Seq::Zero),
-        4 => (0_usize..8).prop_map(Seq::Repeat),
-        1 => (-3_i32..4).prop_map(Seq::Off),
+        4 => (0_usize..8).prop_map(Seq::Duplicate),
+        1 => (-3_i32..4).prop_map(Seq::Skewed),
         1 => Just(Seq::NearTheWrap),
     ]
 }
@@ -70,7 +72,7 @@ fn step() -> impl Strategy<Value = Step> {
         any::<bool>(),
     );
     prop_oneof![
-        20 => order.prop_map(|(pid, epoch, seq, count, txn, implicit_add)| Step::Order {
+        20 => order.prop_map(|(pid, epoch, seq, count, txn, implicit_add)| Step::Produce {
             pid, epoch, seq, count, txn, implicit_add
         }),
         5 => (1_usize..4, 0_i16..2, any::<bool>())
@@ -104,7 +106,7 @@ struct Model {
     tail: Vec<BatchMeta>,
     aborted: Vec<(i64, i64, i64)>,
     /// The dropped batches of unknown producers, oldest first.
-    refused: Vec<BatchMeta>,
+    rejected: Vec<BatchMeta>,
 }
 
 impl Model {
@@ -163,17 +165,17 @@ impl Model {
     /// Whether the producer's lowest rejected batch of this epoch precedes this one.
     fn must_wait(&self, batch: &BatchMeta) -> bool {
         let mut first: Option<&BatchMeta> = None;
-        for refused in self
-            .refused
+        for rejected in self
+            .rejected
             .iter()
             .filter(|b| b.producer_id == batch.producer_id)
         {
-            let stands = first.is_some_and(|f| {
-                (f.producer_epoch, refused.first_seq) >= (refused.producer_epoch, f.first_seq)
-                    && refused.append_ms < f.append_ms + LIMIT_MS
+            let keeps_first = first.is_some_and(|f| {
+                (f.producer_epoch, rejected.first_seq) >= (rejected.producer_epoch, f.first_seq)
+                    && rejected.append_ms < f.append_ms + LIMIT_MS
             });
-            if !stands {
-                first = Some(refused);
+            if !keeps_first {
+                first = Some(rejected);
             }
         }
         first.is_some_and(|f| {
@@ -191,7 +193,7 @@ impl Model {
                     .projected(batch.producer_id.0, batch.append_ms)
                     .is_none()
             {
-                self.refused.push(batch);
+                self.rejected.push(batch);
             }
         }
     }
@@ -254,7 +256,7 @@ impl Model {
                 self.aborted
                     .push((batch.producer_id.0, first, batch.last_offset));
             }
-            self.refused.retain(|b| b.producer_id != batch.producer_id);
+            self.rejected.retain(|b| b.producer_id != batch.producer_id);
             self.durable.push(batch);
         }
         (count > 0).then(|| self.end() - 1)
@@ -262,8 +264,8 @@ impl Model {
 }
 
 /// Encodes the image as snapshot files and restores it from them.
-fn through_the_files(image: &Image) -> Image {
-    let writer = Writer {
+fn round_trip(image: &Image) -> Image {
+    let writer = SnapshotWriter {
         leader_epoch: LeaderEpoch(1),
         topic_id: Uuid::from_u128(5),
     };
@@ -323,9 +325,9 @@ impl World {
         self.model.tail.push(batch);
     }
 
-    fn order(&mut self, pid: i64, raise: i16, seq: &Seq, count: i32, flags: (bool, bool)) {
+    fn produce(&mut self, pid: i64, epoch_delta: i16, seq: &Seq, count: i32, flags: (bool, bool)) {
         let known = self.model.projected(pid, self.now_ms).unwrap_or_default();
-        let epoch = (known.epoch + raise).max(0);
+        let epoch = (known.epoch + epoch_delta).max(0);
         let next = known
             .batches
             .last()
@@ -334,9 +336,9 @@ impl World {
         let mut batch = match seq {
             Seq::Next => self.batch(pid, epoch, next, count),
             Seq::Zero => self.batch(pid, epoch, 0, count),
-            Seq::Off(off) => self.batch(pid, epoch, next.saturating_add(*off).max(0), count),
+            Seq::Skewed(off) => self.batch(pid, epoch, next.saturating_add(*off).max(0), count),
             Seq::NearTheWrap => self.batch(pid, epoch, i32::MAX - 1, count),
-            Seq::Repeat(back) => match known.batches.iter().rev().nth(*back) {
+            Seq::Duplicate(back) => match known.batches.iter().rev().nth(*back) {
                 Some(old) => {
                     let count = i32::try_from(old.last_offset - old.base_offset).unwrap() + 1;
                     self.batch(pid, epoch, old.first_seq.0, count)
@@ -352,7 +354,7 @@ impl World {
         }
     }
 
-    fn marker(&mut self, pid: i64, raise: i16, commit: bool) {
+    fn marker(&mut self, pid: i64, epoch_delta: i16, commit: bool) {
         let epoch = self
             .model
             .projected(pid, self.now_ms)
@@ -369,15 +371,15 @@ impl World {
             is_transactional: true,
             is_control: true,
             marker: Some(marker),
-            ..self.batch(pid, epoch + raise, 0, 1)
+            ..self.batch(pid, epoch + epoch_delta, 0, 1)
         };
         self.put(batch);
     }
 
     fn crash(&mut self, overlap: usize) {
         self.model.tail.clear();
-        self.model.refused.clear();
-        let mut reopened = ProducerStates::restore(through_the_files(&self.saved), LIMIT_MS);
+        self.model.rejected.clear();
+        let mut reopened = ProducerStates::restore(round_trip(&self.saved), LIMIT_MS);
         let covered = |batch: &BatchMeta| batch.last_offset < self.saved.log_end_offset;
         let from = self.model.durable.iter().take_while(|b| covered(b)).count();
         for batch in self.model.durable.iter().skip(from.saturating_sub(overlap)) {
@@ -389,7 +391,7 @@ impl World {
 
     fn step(&mut self, step: &Step) {
         match step {
-            Step::Order {
+            Step::Produce {
                 pid,
                 epoch,
                 seq,
@@ -397,7 +399,7 @@ impl World {
                 txn,
                 implicit_add,
             } => {
-                self.order(PRODUCERS[*pid], *epoch, seq, *count, (*txn, *implicit_add));
+                self.produce(PRODUCERS[*pid], *epoch, seq, *count, (*txn, *implicit_add));
             }
             Step::Marker { pid, epoch, commit } => self.marker(PRODUCERS[*pid], *epoch, *commit),
             Step::Commit(count) => {

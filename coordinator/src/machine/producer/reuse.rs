@@ -20,13 +20,13 @@ impl ProducerStates {
     /// Whether an earlier batch of the producer reused a sequence number and just got a retriable
     /// error. librdkafka would take the success of this batch as that batch's acknowledgement.
     pub fn follows_reuse(&self, batch: &BatchMeta) -> bool {
-        let earlier = self.redirected.before(batch, REDIRECTED_MS);
+        let earlier = self.redirected.blocking_sequence(batch, REDIRECTED_MS);
         earlier.is_some_and(|sequence| self.is_aborted(batch, sequence))
     }
 
     /// Notes that a batch that reuses a sequence number got its final response.
     pub fn resolve_reuse(&mut self, batch: &BatchMeta) {
-        self.redirected.known(batch.producer_id);
+        self.redirected.remove(batch.producer_id);
     }
 
     fn is_aborted(&self, batch: &BatchMeta, sequence: Sequence) -> bool {
@@ -99,7 +99,7 @@ mod tests {
         }
     }
 
-    fn of_another(batch: BatchMeta) -> BatchMeta {
+    fn other_producer(batch: BatchMeta) -> BatchMeta {
         BatchMeta {
             producer_id: ProducerId(8),
             ..batch
@@ -123,11 +123,11 @@ mod tests {
     #[test]
     fn only_the_sequence_numbers_of_aborted_batches_are_reused() {
         let states = replayed(&[
-            of_another(data(0, 0, 0)),
+            other_producer(data(0, 0, 0)),
             data(0, 0, 1),
             marker(true, 2),
             data(1, 2, 3),
-            of_another(marker(false, 5)),
+            other_producer(marker(false, 5)),
             data(3, 3, 6),
             marker(false, 7),
             data(4, 4, 8),
@@ -176,7 +176,7 @@ mod tests {
         let mut states = replayed(&[data(0, 0, 0), marker(false, 1)]);
         let (reusing, next) = (data(0, 0, 0), data(1, 1, 0));
         assert!(!states.follows_reuse(&next));
-        states.refuse(&reusing);
+        states.record_rejection(&reusing);
         assert!(states.follows_reuse(&next));
         assert!(!states.follows_reuse(&reusing));
         let append_ms = 10_000;

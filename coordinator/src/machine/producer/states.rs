@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
-use super::entry::{ProducerEntry, Refusal, TxnChange};
-use super::refused::Refused;
+use super::entry::{ProducerEntry, Rejection, TxnChange};
+use super::rejected::RejectedBatches;
 use super::txn_index::{AbortedTxn, TxnIndex};
 use super::{BatchMeta, Duplicate, IMPORTED_MS, MarkerInfo, MarkerVerdict, Verdict};
 
@@ -58,10 +58,10 @@ pub struct ProducerStates {
     last_batch: Option<BatchProof>,
     tail: VecDeque<BatchMeta>,
     queued: BTreeMap<ProducerId, Queued>,
-    refused: Refused,
+    rejected: RejectedBatches,
     /// Batches that got a retriable error and either could not be written to the partition or reuse
     /// a sequence number.
-    pub(super) redirected: Refused,
+    pub(super) redirected: RejectedBatches,
 }
 
 /// How long a redirected batch explains a sequence gap: longer than requests stay in flight.
@@ -89,15 +89,20 @@ impl ProducerStates {
             last_batch: image.last_batch,
             tail: VecDeque::new(),
             queued: BTreeMap::new(),
-            refused: Refused::default(),
-            redirected: Refused::default(),
+            rejected: RejectedBatches::default(),
+            redirected: RejectedBatches::default(),
         }
     }
 
     /// Takes over the rejected batches tracked by `before`, an earlier state of the same log.
-    pub fn remember_refusals(&mut self, before: &mut Self) {
-        self.refused = std::mem::take(&mut before.refused);
+    pub fn inherit_rejections(&mut self, before: &mut Self) {
+        self.rejected = std::mem::take(&mut before.rejected);
         self.redirected = std::mem::take(&mut before.redirected);
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn remember_refusals(&mut self, before: &mut Self) {
+        self.inherit_rejections(before)
     }
 
     /// The durable state. Queued batches are not in it.
@@ -155,7 +160,7 @@ impl ProducerStates {
         let Some(entry) = self.projected(id, batch.append_ms) else {
             let tv2_start = batch.is_transactional && batch.implicit_add;
             let not_first = tv2_start && batch.first_seq.0 != 0;
-            return if not_first || self.refused.forbids(batch, self.expiration_ms) {
+            return if not_first || self.rejected.blocks(batch, self.expiration_ms) {
                 Verdict::OutOfOrder
             } else {
                 Verdict::Accept
@@ -178,11 +183,11 @@ impl ProducerStates {
                 Verdict::DuplicateQueued(duplicate)
             };
         }
-        match entry.follow(batch) {
+        match entry.validate(batch) {
             Ok(()) => Verdict::Accept,
-            Err(Refusal::StaleEpoch) => Verdict::StaleEpoch,
-            Err(Refusal::OutOfOrder) => Verdict::OutOfOrder,
-            Err(Refusal::InvalidTxnState) => Verdict::InvalidTxnState,
+            Err(Rejection::StaleEpoch) => Verdict::StaleEpoch,
+            Err(Rejection::OutOfOrder) => Verdict::OutOfOrder,
+            Err(Rejection::InvalidTxnState) => Verdict::InvalidTxnState,
         }
     }
 
@@ -228,7 +233,7 @@ impl ProducerStates {
     /// The coordinator epoch is checked only if the marker has no transaction number. A numbered
     /// transaction is decided once, in a file with one owner, and a marker written by an
     /// administrator must not block it.
-    pub fn judge_marker(
+    pub fn validate_marker(
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
@@ -238,9 +243,9 @@ impl ProducerStates {
         let Some(entry) = self.projected(id, now_ms) else {
             return MarkerVerdict::Append;
         };
-        if entry.has_ended(epoch, marker) && !planted(Fault::MarkerRepeated) {
+        if entry.is_redundant_marker(epoch, marker) && !planted(Fault::MarkerRepeated) {
             let durable = self.durable.get(&id);
-            return if durable.is_some_and(|entry| entry.has_ended(epoch, marker)) {
+            return if durable.is_some_and(|entry| entry.is_redundant_marker(epoch, marker)) {
                 MarkerVerdict::Durable
             } else {
                 MarkerVerdict::Queued
@@ -253,6 +258,17 @@ impl ProducerStates {
         } else {
             MarkerVerdict::Append
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn judge_marker(
+        &self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        marker: &MarkerInfo,
+        now_ms: i64,
+    ) -> MarkerVerdict {
+        self.validate_marker(id, epoch, marker, now_ms)
     }
 
     /// Appends an accepted batch or a marker to the tail. Its offsets must be assigned and above
@@ -283,7 +299,7 @@ impl ProducerStates {
             .tail
             .pop_front_if(|batch| batch.last_offset <= last_offset)
         {
-            self.cover(&batch);
+            self.advance_log_end(&batch);
             if !planted(Fault::WindowBeforeCommit) {
                 self.apply(&batch);
             }
@@ -298,29 +314,34 @@ impl ProducerStates {
     pub fn drop_tail(&mut self) {
         self.queued.clear();
         for batch in std::mem::take(&mut self.tail) {
-            self.refuse(&batch);
+            self.record_rejection(&batch);
         }
     }
 
     /// Records that a client's data batch was rejected with a retriable error. If the producer is
     /// unknown, its later batches are rejected until the retry arrives. A batch that reuses an
     /// aborted sequence number is recorded for [`Self::follows_reuse`].
-    pub fn refuse(&mut self, batch: &BatchMeta) {
+    pub fn record_rejection(&mut self, batch: &BatchMeta) {
         let data = has_state(batch) && !batch.is_control && batch.first_seq.0 >= 0;
         if data && self.projected(batch.producer_id, batch.append_ms).is_none() {
-            self.refused.note(batch, self.expiration_ms);
+            self.rejected.record(batch, self.expiration_ms);
         } else if data && self.reuses_aborted(batch) {
-            self.redirected.note(batch, REDIRECTED_MS);
+            self.redirected.record(batch, REDIRECTED_MS);
             self.redirected.renew(batch);
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn refuse(&mut self, batch: &BatchMeta) {
+        self.record_rejection(batch)
     }
 
     /// Notes a data batch that was rejected because this broker did not lead the partition, or
     /// failed to write it.
     pub fn redirect(&mut self, batch: &BatchMeta) {
-        self.refuse(batch);
+        self.record_rejection(batch);
         if has_state(batch) {
-            self.redirected.note(batch, REDIRECTED_MS);
+            self.redirected.record(batch, REDIRECTED_MS);
             self.redirected.renew(batch);
         }
     }
@@ -338,14 +359,14 @@ impl ProducerStates {
     /// Whether an earlier batch of the producer was just redirected, which explains a gap before
     /// this one.
     pub fn follows_redirected(&self, batch: &BatchMeta) -> bool {
-        self.redirected.forbids(batch, REDIRECTED_MS)
+        self.redirected.blocks(batch, REDIRECTED_MS)
     }
 
     /// Applies a durable batch from the log, without validation. Batches must come in offset order,
     /// and one that was already applied is ignored. The tail must be empty.
     pub fn replay(&mut self, batch: &BatchMeta) {
         if batch.last_offset >= self.log_end_offset {
-            self.cover(batch);
+            self.advance_log_end(batch);
             self.apply(batch);
         }
     }
@@ -354,7 +375,7 @@ impl ProducerStates {
     /// memory only: an expired producer counts as unknown whether it was dropped or not.
     pub fn expire(&mut self, now_ms: i64) {
         let (queued, limit_ms) = (&self.queued, self.expiration_ms);
-        self.refused.expire(now_ms, limit_ms);
+        self.rejected.expire(now_ms, limit_ms);
         self.redirected.expire(now_ms, REDIRECTED_MS);
         self.durable
             .retain(|id, entry| queued.contains_key(id) || !entry.is_expired(now_ms, limit_ms));
@@ -441,7 +462,7 @@ impl ProducerStates {
     }
 
     /// Records `batch` as the last durable batch.
-    fn cover(&mut self, batch: &BatchMeta) {
+    fn advance_log_end(&mut self, batch: &BatchMeta) {
         self.log_end_offset = batch.last_offset.saturating_add(1);
         self.last_batch = Some(BatchProof {
             base_offset: batch.base_offset,
@@ -454,8 +475,8 @@ impl ProducerStates {
             return;
         }
         let id = batch.producer_id;
-        self.refused.known(id);
-        self.redirected.known(id);
+        self.rejected.remove(id);
+        self.redirected.remove(id);
         let entry = self
             .durable
             .entry(id)

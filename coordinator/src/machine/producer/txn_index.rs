@@ -78,12 +78,12 @@ impl TxnIndex {
         if commit {
             return;
         }
-        let behind = marker_offset.saturating_add(1);
+        let after_marker = marker_offset.saturating_add(1);
         self.aborted.push(AbortedTxn {
             producer_id,
             first_offset,
             last_offset: marker_offset,
-            last_stable_offset: Some(self.first_open().unwrap_or(behind)),
+            last_stable_offset: Some(self.first_open().unwrap_or(after_marker)),
         });
     }
 

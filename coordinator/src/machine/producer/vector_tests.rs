@@ -57,7 +57,7 @@ impl Partition {
     }
 
     /// Classifies the batch, and queues it if it is accepted.
-    pub(super) fn order(&mut self, batch: BatchMeta) -> Verdict {
+    pub(super) fn submit(&mut self, batch: BatchMeta) -> Verdict {
         let verdict = self.states.classify(&batch);
         if verdict == Verdict::Accept {
             self.put(batch);
@@ -77,15 +77,15 @@ impl Partition {
     }
 
     /// Submits a non-transactional batch and makes it durable.
-    fn p(&mut self, pid: i64, epoch: i16, first: i32, count: i32) -> Verdict {
-        let verdict = self.order(self.batch(pid, epoch, first, count));
+    fn produce(&mut self, pid: i64, epoch: i16, first: i32, count: i32) -> Verdict {
+        let verdict = self.submit(self.batch(pid, epoch, first, count));
         self.commit();
         verdict
     }
 
     /// Submits a transactional batch and makes it durable.
-    fn pt(&mut self, pid: i64, epoch: i16, first: i32, count: i32) -> Verdict {
-        let verdict = self.order(self.txn(pid, epoch, first, count));
+    fn produce_txn(&mut self, pid: i64, epoch: i16, first: i32, count: i32) -> Verdict {
+        let verdict = self.submit(self.txn(pid, epoch, first, count));
         self.commit();
         verdict
     }
@@ -136,24 +136,24 @@ fn durable(base_offset: i64, last_offset: i64, timestamp: i64) -> Verdict {
 }
 
 #[test]
-fn i01_i04_a_first_batch_and_its_repetition() {
+fn first_batch_is_accepted_and_its_retry_is_a_duplicate() {
     let mut p = Partition::at(0);
-    assert_eq!(p.p(7, 0, 0, 3), Verdict::Accept);
+    assert_eq!(p.produce(7, 0, 0, 3), Verdict::Accept);
     assert_eq!((p.next_offset, p.last_seq(7)), (3, Some(2)));
-    assert_eq!(p.p(7, 0, 0, 3), durable(0, 2, 3));
+    assert_eq!(p.produce(7, 0, 0, 3), durable(0, 2, 3));
     assert_eq!(p.next_offset, 3);
 }
 
 /// A new producer has several batches in flight, and the write of the first one fails.
 #[test]
-fn a_refused_first_batch_of_an_unknown_producer_comes_before_its_others() {
+fn failed_first_batch_of_unknown_producer_blocks_later_ones() {
     let mut p = Partition::at(0);
     let first = p.batch(7, 0, 0, 3);
     assert_eq!(p.states.classify(&first), Verdict::Accept);
     p.states.queue(first);
     p.states.drop_tail();
     let second = p.batch(7, 0, 3, 3);
-    p.states.refuse(&second);
+    p.states.record_rejection(&second);
     assert_eq!(p.states.classify(&second), Verdict::OutOfOrder);
     assert_eq!(p.states.classify(&first), Verdict::Accept);
     // Other epochs and other producers are not blocked.
@@ -165,10 +165,10 @@ fn a_refused_first_batch_of_an_unknown_producer_comes_before_its_others() {
 }
 
 #[test]
-fn a_batch_refused_while_the_log_settles_comes_first() {
+fn batch_rejected_before_queueing_blocks_later_ones() {
     let mut p = Partition::at(0);
-    p.states.refuse(&p.batch(7, 0, 5, 1));
-    p.states.refuse(&p.batch(7, 0, 6, 1));
+    p.states.record_rejection(&p.batch(7, 0, 5, 1));
+    p.states.record_rejection(&p.batch(7, 0, 6, 1));
     assert_eq!(p.states.classify(&p.batch(7, 0, 6, 1)), Verdict::OutOfOrder);
     assert_eq!(p.states.classify(&p.batch(7, 0, 5, 1)), Verdict::Accept);
     p.now_ms += DAY_MS;
@@ -176,33 +176,33 @@ fn a_batch_refused_while_the_log_settles_comes_first() {
 }
 
 #[test]
-fn i02_an_unknown_producer_may_start_anywhere() {
+fn unknown_producer_may_start_at_any_sequence() {
     let mut p = Partition::at(10);
-    assert_eq!(p.p(7, 0, 5, 1), Verdict::Accept);
+    assert_eq!(p.produce(7, 0, 5, 1), Verdict::Accept);
     assert_eq!((p.next_offset, p.last_seq(7)), (11, Some(5)));
 }
 
 #[test]
-fn i05_the_oldest_of_five_is_still_known_and_the_sixth_is_not() {
+fn only_the_last_five_batches_are_deduplicated() {
     let mut p = Partition::at(100);
     for seq in 0..5 {
-        assert_eq!(p.p(7, 0, seq, 1), Verdict::Accept);
+        assert_eq!(p.produce(7, 0, seq, 1), Verdict::Accept);
     }
-    assert_eq!(p.p(7, 0, 0, 1), durable(100, 100, 1003));
-    assert_eq!(p.p(7, 0, 5, 1), Verdict::Accept);
-    assert_eq!(p.p(7, 0, 0, 1), Verdict::OutOfOrder);
-    assert_eq!(p.p(7, 0, 1, 1), durable(101, 101, 1013));
+    assert_eq!(p.produce(7, 0, 0, 1), durable(100, 100, 1003));
+    assert_eq!(p.produce(7, 0, 5, 1), Verdict::Accept);
+    assert_eq!(p.produce(7, 0, 0, 1), Verdict::OutOfOrder);
+    assert_eq!(p.produce(7, 0, 1, 1), durable(101, 101, 1013));
 }
 
 #[test]
-fn i07_i08_subset_superset_overlap_and_union_are_no_duplicates() {
+fn overlapping_sequence_ranges_are_not_duplicates() {
     let mut p = Partition::at(0);
-    p.p(7, 0, 0, 3);
-    assert_eq!(p.p(7, 0, 0, 2), Verdict::OutOfOrder);
-    p.p(7, 0, 3, 3);
+    p.produce(7, 0, 0, 3);
+    assert_eq!(p.produce(7, 0, 0, 2), Verdict::OutOfOrder);
+    p.produce(7, 0, 3, 3);
     for (first, count) in [(0, 6), (1, 2), (2, 2), (3, 4), (7, 1)] {
         assert_eq!(
-            p.p(7, 0, first, count),
+            p.produce(7, 0, first, count),
             Verdict::OutOfOrder,
             "{first}+{count}"
         );
@@ -211,127 +211,127 @@ fn i07_i08_subset_superset_overlap_and_union_are_no_duplicates() {
 }
 
 #[test]
-fn i10_a_higher_epoch_begins_at_zero_and_ends_the_lower_one() {
+fn higher_epoch_starts_at_zero_and_fences_the_lower_one() {
     let mut p = Partition::at(0);
-    p.p(7, 0, 0, 3);
-    assert_eq!(p.p(7, 1, 0, 1), Verdict::Accept);
-    assert_eq!(p.p(7, 0, 3, 1), Verdict::StaleEpoch);
+    p.produce(7, 0, 0, 3);
+    assert_eq!(p.produce(7, 1, 0, 1), Verdict::Accept);
+    assert_eq!(p.produce(7, 0, 3, 1), Verdict::StaleEpoch);
     // A former duplicate is also rejected now.
-    assert_eq!(p.p(7, 0, 0, 3), Verdict::StaleEpoch);
+    assert_eq!(p.produce(7, 0, 0, 3), Verdict::StaleEpoch);
     assert_eq!(p.entry(7).unwrap().epoch, ProducerEpoch(1));
     assert_eq!((p.next_offset, p.last_seq(7)), (4, Some(0)));
 }
 
 #[test]
-fn i11_a_higher_epoch_elsewhere_than_zero_is_refused_and_not_remembered() {
+fn higher_epoch_with_nonzero_sequence_is_rejected() {
     let mut p = Partition::at(0);
-    p.p(7, 0, 0, 3);
-    assert_eq!(p.p(7, 1, 3, 1), Verdict::OutOfOrder);
+    p.produce(7, 0, 0, 3);
+    assert_eq!(p.produce(7, 1, 3, 1), Verdict::OutOfOrder);
     assert_eq!(p.entry(7).unwrap().epoch, ProducerEpoch(0));
-    assert_eq!(p.p(7, 0, 3, 1), Verdict::Accept);
+    assert_eq!(p.produce(7, 0, 3, 1), Verdict::Accept);
 }
 
 #[test]
-fn i13_the_sequence_wraps_to_zero() {
+fn sequence_wraps_to_zero() {
     let mut p = Partition::at(0);
-    p.p(7, 0, i32::MAX, 1);
+    p.produce(7, 0, i32::MAX, 1);
     assert_eq!(p.last_seq(7), Some(2_147_483_647));
-    assert_eq!(p.p(7, 0, 0, 1), Verdict::Accept);
+    assert_eq!(p.produce(7, 0, 0, 1), Verdict::Accept);
     assert_eq!(p.last_seq(7), Some(0));
 }
 
 #[test]
-fn i14_i16_a_batch_across_the_wrap() {
+fn batch_spanning_the_sequence_wrap_is_deduplicated() {
     let mut p = Partition::at(0);
-    p.p(7, 0, 2_147_483_645, 1);
-    assert_eq!(p.p(7, 0, 2_147_483_646, 4), Verdict::Accept);
+    p.produce(7, 0, 2_147_483_645, 1);
+    assert_eq!(p.produce(7, 0, 2_147_483_646, 4), Verdict::Accept);
     assert_eq!(p.last_seq(7), Some(1));
-    assert_eq!(p.p(7, 0, 2_147_483_646, 4), durable(1, 4, 13));
-    assert_eq!(p.p(7, 0, 2, 1), Verdict::Accept);
+    assert_eq!(p.produce(7, 0, 2_147_483_646, 4), durable(1, 4, 13));
+    assert_eq!(p.produce(7, 0, 2, 1), Verdict::Accept);
     assert_eq!(p.last_seq(7), Some(2));
 }
 
 #[test]
-fn i17_contradictory_producer_fields_are_invalid_records() {
+fn inconsistent_producer_fields_are_invalid_records() {
     let mut p = Partition::at(0);
     for (pid, epoch, seq) in [(7, 0, -1), (7, -1, 0), (-2, 0, 0)] {
         assert_eq!(
-            p.p(pid, epoch, seq, 1),
+            p.produce(pid, epoch, seq, 1),
             Verdict::InvalidRecord,
             "{pid} {epoch} {seq}"
         );
     }
-    assert_eq!(p.pt(-1, -1, -1, 1), Verdict::InvalidRecord);
+    assert_eq!(p.produce_txn(-1, -1, -1, 1), Verdict::InvalidRecord);
     let marker = p.marker_batch(7, 0, true, 1);
     assert_eq!(p.states.classify(&marker), Verdict::InvalidRecord);
     assert_eq!((p.next_offset, p.states.producers().count()), (0, 0));
     // Without a producer id nothing is checked, and nothing is kept.
-    assert_eq!(p.p(-1, -1, -1, 2), Verdict::Accept);
+    assert_eq!(p.produce(-1, -1, -1, 2), Verdict::Accept);
     assert_eq!((p.next_offset, p.states.producers().count()), (2, 0));
 }
 
 #[test]
-fn i31_an_idle_producer_expires_at_the_limit_with_or_without_a_sweep() {
+fn idle_producer_expires_with_or_without_a_sweep() {
     for sweep in [false, true] {
         let mut p = Partition::at(0);
-        p.p(7, 0, 0, 3);
+        p.produce(7, 0, 0, 3);
         p.now_ms += DAY_MS - 1;
         p.states.expire(p.now_ms);
         assert!(p.entry(7).is_some());
-        assert_eq!(p.p(7, 0, 9, 1), Verdict::OutOfOrder);
+        assert_eq!(p.produce(7, 0, 9, 1), Verdict::OutOfOrder);
         p.now_ms += 1;
         if sweep {
             p.states.expire(p.now_ms);
             assert!(p.entry(7).is_none());
         }
-        assert_eq!(p.p(7, 0, 9, 1), Verdict::Accept);
+        assert_eq!(p.produce(7, 0, 9, 1), Verdict::Accept);
         assert_eq!(p.entry(7).unwrap().window.batches().len(), 1);
     }
 }
 
 #[test]
-fn i31_expiry_counts_from_the_append_not_from_record_time() {
+fn expiry_uses_append_time_not_record_time() {
     let mut p = Partition::at(0);
     let old = BatchMeta {
         max_timestamp: 0,
         ..p.batch(7, 0, 0, 1)
     };
-    p.order(old);
+    p.submit(old);
     p.commit();
     p.states.expire(p.now_ms + 1000);
-    assert_eq!(p.p(7, 0, 0, 1), durable(0, 0, 0));
+    assert_eq!(p.produce(7, 0, 0, 1), durable(0, 0, 0));
     // A clock that steps back does not make the producer look idle.
     p.now_ms -= 2 * DAY_MS;
-    assert_eq!(p.p(7, 0, 1, 1), Verdict::Accept);
+    assert_eq!(p.produce(7, 0, 1, 1), Verdict::Accept);
     assert_eq!(p.entry(7).unwrap().last_append_ms, START_MS);
 }
 
 #[test]
-fn i32_an_open_transaction_keeps_its_producer() {
+fn producer_with_open_transaction_does_not_expire() {
     let mut p = Partition::at(5);
-    p.pt(7, 0, 0, 1);
+    p.produce_txn(7, 0, 0, 1);
     p.now_ms += 3 * DAY_MS;
     p.states.expire(p.now_ms);
     assert_eq!(p.entry(7).unwrap().current_txn_first_offset, Some(5));
-    assert_eq!(p.pt(7, 0, 4, 1), Verdict::OutOfOrder);
-    assert_eq!(p.pt(7, 0, 1, 1), Verdict::Accept);
+    assert_eq!(p.produce_txn(7, 0, 4, 1), Verdict::OutOfOrder);
+    assert_eq!(p.produce_txn(7, 0, 1, 1), Verdict::Accept);
 }
 
 #[test]
 fn expiry_spares_a_producer_with_queued_batches() {
     let mut p = Partition::at(0);
-    p.p(7, 0, 0, 1);
-    assert_eq!(p.order(p.batch(7, 0, 1, 1)), Verdict::Accept);
+    p.produce(7, 0, 0, 1);
+    assert_eq!(p.submit(p.batch(7, 0, 1, 1)), Verdict::Accept);
     p.states.expire(START_MS + 2 * DAY_MS);
     p.states.drop_tail();
     assert_eq!(p.last_seq(7), Some(0));
 }
 
 #[test]
-fn i34_all_five_are_known_after_a_crash() {
+fn replay_restores_the_deduplication_window() {
     let mut p = Partition::at(0);
     for seq in 0..6 {
-        p.p(7, 0, seq, 1);
+        p.produce(7, 0, seq, 1);
     }
     let mut reopened = ProducerStates::new(DAY_MS);
     for batch in &p.log {
@@ -347,45 +347,51 @@ fn i34_all_five_are_known_after_a_crash() {
 }
 
 #[test]
-fn i35_deleting_records_keeps_the_window() {
+fn deleting_records_keeps_the_window() {
     let mut p = Partition::at(0);
-    p.p(7, 0, 0, 3);
+    p.produce(7, 0, 0, 3);
     p.states.trim(3);
-    assert_eq!(p.p(7, 0, 3, 1), Verdict::Accept);
-    assert_eq!(p.p(7, 0, 0, 3), durable(0, 2, 3));
+    assert_eq!(p.produce(7, 0, 3, 1), Verdict::Accept);
+    assert_eq!(p.produce(7, 0, 0, 3), durable(0, 2, 3));
     assert_eq!(p.next_offset, 4);
 }
 
 #[test]
-fn i37_a_producer_may_raise_its_epoch_by_itself() {
+fn producer_may_bump_its_own_epoch() {
     let mut p = Partition::at(0);
-    p.p(7, 0, 0, 10);
-    assert_eq!(p.p(7, 1, 0, 1), Verdict::Accept);
+    p.produce(7, 0, 0, 10);
+    assert_eq!(p.produce(7, 1, 0, 1), Verdict::Accept);
     assert_eq!(p.entry(7).unwrap().epoch, ProducerEpoch(1));
 }
 
 #[test]
-fn i38_a_duplicate_of_a_queued_batch_waits_for_it() {
+fn duplicate_of_a_queued_batch_waits_for_it() {
     let mut p = Partition::at(0);
-    p.p(7, 0, 0, 1);
+    p.produce(7, 0, 0, 1);
     let batch = p.batch(7, 0, 1, 2);
-    assert_eq!(p.order(batch), Verdict::Accept);
-    let again = Duplicate {
+    assert_eq!(p.submit(batch), Verdict::Accept);
+    let duplicate = Duplicate {
         base_offset: 1,
         last_offset: 2,
         timestamp: 13,
     };
-    assert_eq!(p.states.classify(&batch), Verdict::DuplicateQueued(again));
+    assert_eq!(
+        p.states.classify(&batch),
+        Verdict::DuplicateQueued(duplicate)
+    );
     assert_eq!(p.states.classify(&p.batch(7, 0, 0, 1)), durable(0, 0, 3));
     p.commit();
-    assert_eq!(p.states.classify(&batch), Verdict::DuplicateDurable(again));
+    assert_eq!(
+        p.states.classify(&batch),
+        Verdict::DuplicateDurable(duplicate)
+    );
 }
 
 #[test]
-fn five_in_flight_are_queued_behind_each_other() {
+fn five_in_flight_batches_are_queued_in_order() {
     let mut p = Partition::at(0);
     for seq in 0..5 {
-        assert_eq!(p.order(p.batch(7, 0, seq, 1)), Verdict::Accept);
+        assert_eq!(p.submit(p.batch(7, 0, seq, 1)), Verdict::Accept);
     }
     assert_eq!(p.last_seq(7), None);
     p.states.commit_through(2);
@@ -403,12 +409,12 @@ fn five_in_flight_are_queued_behind_each_other() {
 }
 
 #[test]
-fn durable_and_queued_batches_share_the_five_places() {
+fn durable_and_queued_batches_share_the_window() {
     let mut p = Partition::at(0);
     for seq in 0..5 {
-        p.p(7, 0, seq, 1);
+        p.produce(7, 0, seq, 1);
     }
-    p.order(p.batch(7, 0, 5, 1));
+    p.submit(p.batch(7, 0, 5, 1));
     assert_eq!(p.states.classify(&p.batch(7, 0, 0, 1)), Verdict::OutOfOrder);
     assert_eq!(p.states.classify(&p.batch(7, 0, 1, 1)), durable(1, 1, 13));
     p.states.drop_tail();
@@ -418,11 +424,11 @@ fn durable_and_queued_batches_share_the_five_places() {
 #[test]
 fn a_failed_commit_leaves_exactly_the_durable_state() {
     let mut p = Partition::at(0);
-    p.p(7, 0, 0, 1);
-    p.pt(8, 0, 0, 1);
+    p.produce(7, 0, 0, 1);
+    p.produce_txn(8, 0, 0, 1);
     let before = p.states.image();
-    p.order(p.batch(7, 1, 0, 1));
-    p.order(p.txn(9, 0, 0, 1));
+    p.submit(p.batch(7, 1, 0, 1));
+    p.submit(p.txn(9, 0, 0, 1));
     let marker = p.marker_batch(8, 0, false, 1);
     p.put(marker);
     assert_eq!(p.states.classify(&p.batch(7, 0, 1, 1)), Verdict::StaleEpoch);
@@ -439,10 +445,10 @@ fn a_failed_commit_leaves_exactly_the_durable_state() {
 }
 
 #[test]
-fn replay_passes_over_what_is_covered() {
+fn replay_skips_batches_already_applied() {
     let mut p = Partition::at(0);
-    p.p(7, 0, 0, 1);
-    p.p(7, 0, 1, 1);
+    p.produce(7, 0, 0, 1);
+    p.produce(7, 0, 1, 1);
     let before = p.states.image();
     for batch in p.log.clone() {
         p.states.replay(&batch);
@@ -451,7 +457,7 @@ fn replay_passes_over_what_is_covered() {
 }
 
 #[test]
-fn tv2_a_transactional_producer_that_is_unknown_begins_at_zero() {
+fn implicit_add_by_unknown_producer_must_start_at_zero() {
     let p = Partition::at(0);
     let late = BatchMeta {
         implicit_add: true,
@@ -467,21 +473,21 @@ fn tv2_a_transactional_producer_that_is_unknown_begins_at_zero() {
 }
 
 #[test]
-fn t35_an_open_transaction_refuses_a_batch_outside_it() {
+fn open_transaction_rejects_a_non_transactional_batch() {
     let mut p = Partition::at(0);
-    p.pt(7, 0, 0, 1);
-    assert_eq!(p.p(7, 0, 1, 1), Verdict::InvalidTxnState);
-    assert_eq!(p.p(7, 1, 0, 1), Verdict::InvalidTxnState);
+    p.produce_txn(7, 0, 0, 1);
+    assert_eq!(p.produce(7, 0, 1, 1), Verdict::InvalidTxnState);
+    assert_eq!(p.produce(7, 1, 0, 1), Verdict::InvalidTxnState);
     // The checks run in this order: duplicate, sequence, transaction state.
-    assert_eq!(p.p(7, 0, 2, 1), Verdict::OutOfOrder);
-    assert_eq!(p.p(7, 0, 0, 1), durable(0, 0, 3));
-    assert_eq!(p.p(8, 0, 0, 1), Verdict::Accept);
+    assert_eq!(p.produce(7, 0, 2, 1), Verdict::OutOfOrder);
+    assert_eq!(p.produce(7, 0, 0, 1), durable(0, 0, 3));
+    assert_eq!(p.produce(8, 0, 0, 1), Verdict::Accept);
 }
 
 #[test]
-fn a_transaction_opened_by_a_queued_batch_counts() {
+fn queued_batch_opens_a_transaction_for_validation() {
     let mut p = Partition::at(0);
-    assert_eq!(p.order(p.txn(7, 0, 0, 1)), Verdict::Accept);
+    assert_eq!(p.submit(p.txn(7, 0, 0, 1)), Verdict::Accept);
     assert_eq!(
         p.states.classify(&p.batch(7, 0, 1, 1)),
         Verdict::InvalidTxnState
@@ -491,27 +497,27 @@ fn a_transaction_opened_by_a_queued_batch_counts() {
 }
 
 #[test]
-fn t49_a_marker_of_the_same_epoch_keeps_the_window() {
+fn marker_with_the_same_epoch_keeps_the_window() {
     let mut p = Partition::at(0);
-    p.pt(7, 0, 0, 10);
+    p.produce_txn(7, 0, 0, 10);
     p.marker(7, 0, true);
-    assert_eq!(p.pt(7, 0, 0, 1), Verdict::OutOfOrder);
-    assert_eq!(p.pt(7, 0, 0, 10), durable(0, 9, 3));
-    assert_eq!(p.pt(7, 0, 10, 1), Verdict::Accept);
+    assert_eq!(p.produce_txn(7, 0, 0, 1), Verdict::OutOfOrder);
+    assert_eq!(p.produce_txn(7, 0, 0, 10), durable(0, 9, 3));
+    assert_eq!(p.produce_txn(7, 0, 10, 1), Verdict::Accept);
 }
 
 #[test]
-fn t50_a_marker_of_a_higher_epoch_clears_the_window() {
+fn marker_with_a_higher_epoch_clears_the_window() {
     let mut p = Partition::at(0);
-    p.pt(7, 0, 0, 10);
+    p.produce_txn(7, 0, 0, 10);
     p.marker(7, 1, true);
-    assert_eq!(p.pt(7, 1, 10, 1), Verdict::OutOfOrder);
-    assert_eq!(p.pt(7, 0, 10, 1), Verdict::StaleEpoch);
-    assert_eq!(p.pt(7, 1, 0, 1), Verdict::Accept);
+    assert_eq!(p.produce_txn(7, 1, 10, 1), Verdict::OutOfOrder);
+    assert_eq!(p.produce_txn(7, 0, 10, 1), Verdict::StaleEpoch);
+    assert_eq!(p.produce_txn(7, 1, 0, 1), Verdict::Accept);
 }
 
 #[test]
-fn t43_a_marker_makes_an_unknown_producer_known() {
+fn marker_creates_state_for_an_unknown_producer() {
     let mut p = Partition::at(4);
     p.marker(7, 3, false);
     assert_eq!(p.next_offset, 5);
@@ -528,15 +534,15 @@ fn t43_a_marker_makes_an_unknown_producer_known() {
     assert_eq!(entry.last_marker, Some(last));
     assert_eq!(p.states.aborted(0, 100), []);
     // This epoch has only a marker, so its first batch must start at sequence 0.
-    assert_eq!(p.p(7, 3, 1, 1), Verdict::OutOfOrder);
-    assert_eq!(p.p(7, 2, 0, 1), Verdict::StaleEpoch);
-    assert_eq!(p.p(7, 3, 0, 1), Verdict::Accept);
+    assert_eq!(p.produce(7, 3, 1, 1), Verdict::OutOfOrder);
+    assert_eq!(p.produce(7, 2, 0, 1), Verdict::StaleEpoch);
+    assert_eq!(p.produce(7, 3, 0, 1), Verdict::Accept);
 }
 
 #[test]
-fn replay_never_refuses_and_a_lower_epoch_changes_no_window() {
+fn logged_batch_with_a_lower_epoch_keeps_the_window() {
     let mut p = Partition::at(0);
-    p.pt(7, 2, 0, 1);
+    p.produce_txn(7, 2, 0, 1);
     p.put(p.batch(7, 2, 8, 1));
     p.put(p.batch(7, 1, 5, 1));
     p.commit();
@@ -552,7 +558,7 @@ fn replay_never_refuses_and_a_lower_epoch_changes_no_window() {
 #[test]
 fn control_records_of_other_types_only_take_an_offset() {
     let mut p = Partition::at(0);
-    p.pt(7, 0, 0, 1);
+    p.produce_txn(7, 0, 0, 1);
     let other = BatchMeta {
         marker: None,
         ..p.marker_batch(7, 5, true, 1)
@@ -563,7 +569,7 @@ fn control_records_of_other_types_only_take_an_offset() {
     assert_eq!((p.lso(), p.states.log_end_offset()), (0, 2));
 }
 
-fn found(p: &Partition, from: i64, upto: i64) -> Vec<(i64, i64)> {
+fn aborted_in(p: &Partition, from: i64, upto: i64) -> Vec<(i64, i64)> {
     let aborted = p.states.aborted(from, upto);
     aborted
         .iter()
@@ -572,13 +578,13 @@ fn found(p: &Partition, from: i64, upto: i64) -> Vec<(i64, i64)> {
 }
 
 #[test]
-fn r01_r06_an_open_transaction_holds_the_last_stable_offset() {
+fn open_transaction_holds_back_the_last_stable_offset() {
     let mut p = Partition::at(0);
-    p.p(-1, -1, -1, 5);
-    p.pt(7, 0, 0, 1);
-    p.p(-1, -1, -1, 4);
+    p.produce(-1, -1, -1, 5);
+    p.produce_txn(7, 0, 0, 1);
+    p.produce(-1, -1, -1, 4);
     assert_eq!((p.lso(), p.next_offset), (5, 10));
-    assert_eq!(found(&p, 0, 5), []);
+    assert_eq!(aborted_in(&p, 0, 5), []);
     // The last stable offset advances when the marker is durable, not when it is queued.
     let marker = p.marker_batch(7, 0, true, 1);
     p.put(marker);
@@ -588,34 +594,34 @@ fn r01_r06_an_open_transaction_holds_the_last_stable_offset() {
 }
 
 #[test]
-fn r03_r04_a_reader_learns_of_the_aborts_that_it_can_meet() {
+fn aborted_lists_transactions_overlapping_the_fetch_range() {
     let mut p = Partition::at(0);
-    p.pt(1, 0, 0, 4);
+    p.produce_txn(1, 0, 0, 4);
     p.marker(1, 0, false);
-    assert_eq!(found(&p, 3, 5), [(1, 0)]);
-    assert_eq!(found(&p, 4, 5), [(1, 0)]);
-    assert_eq!(found(&p, 5, 5), []);
-    p.pt(1, 0, 4, 2);
+    assert_eq!(aborted_in(&p, 3, 5), [(1, 0)]);
+    assert_eq!(aborted_in(&p, 4, 5), [(1, 0)]);
+    assert_eq!(aborted_in(&p, 5, 5), []);
+    p.produce_txn(1, 0, 4, 2);
     p.marker(1, 0, false);
-    assert_eq!(found(&p, 0, 8), [(1, 0), (1, 5)]);
-    assert_eq!(found(&p, 0, 5), [(1, 0)]);
+    assert_eq!(aborted_in(&p, 0, 8), [(1, 0), (1, 5)]);
+    assert_eq!(aborted_in(&p, 0, 5), [(1, 0)]);
 }
 
 #[test]
-fn aborts_that_overlap_are_all_found() {
+fn interleaved_aborted_transactions_are_all_found() {
     let mut p = Partition::at(0);
-    p.pt(1, 0, 0, 1); // 0
-    p.pt(2, 0, 0, 1); // 1
-    p.pt(3, 0, 0, 1); // 2
+    p.produce_txn(1, 0, 0, 1); // 0
+    p.produce_txn(2, 0, 0, 1); // 1
+    p.produce_txn(3, 0, 0, 1); // 2
     p.marker(3, 0, false); // 3: 1 and 2 are open
     p.marker(2, 0, true); // 4
-    p.pt(3, 0, 1, 1); // 5
+    p.produce_txn(3, 0, 1, 1); // 5
     p.marker(1, 0, false); // 6: 3 is open again, from 5
     p.marker(3, 0, false); // 7
-    assert_eq!(found(&p, 0, 8), [(1, 0), (3, 2), (3, 5)]);
-    assert_eq!(found(&p, 0, 1), [(1, 0)]);
-    assert_eq!(found(&p, 4, 5), [(1, 0)]);
-    assert_eq!(found(&p, 7, 8), [(3, 5)]);
+    assert_eq!(aborted_in(&p, 0, 8), [(1, 0), (3, 2), (3, 5)]);
+    assert_eq!(aborted_in(&p, 0, 1), [(1, 0)]);
+    assert_eq!(aborted_in(&p, 4, 5), [(1, 0)]);
+    assert_eq!(aborted_in(&p, 7, 8), [(3, 5)]);
     let stable: Vec<_> = p
         .states
         .image()
@@ -630,10 +636,10 @@ fn aborts_that_overlap_are_all_found() {
 }
 
 #[test]
-fn an_open_transaction_below_the_log_start_holds_at_the_log_start() {
+fn last_stable_offset_is_not_below_the_log_start() {
     let mut p = Partition::at(0);
-    p.pt(7, 0, 0, 2);
-    p.p(-1, -1, -1, 8);
+    p.produce_txn(7, 0, 0, 2);
+    p.produce(-1, -1, -1, 8);
     p.states.trim(4);
     assert_eq!(p.lso(), 4);
     assert_eq!(p.states.last_stable_offset(3), 3);
@@ -660,12 +666,12 @@ mod planted {
     fn window_before_commit_remembers_a_batch_whose_commit_failed() {
         plant(Some(Fault::WindowBeforeCommit));
         let mut p = Partition::at(0);
-        p.order(p.batch(7, 0, 0, 1));
+        p.submit(p.batch(7, 0, 0, 1));
         p.states.drop_tail();
         let verdict = p.states.classify(&p.batch(7, 0, 0, 1));
         assert_eq!(p.states.log_end_offset(), 0);
         // The fault has no visible effect on a commit that succeeds.
-        p.order(p.batch(7, 0, 1, 1));
+        p.submit(p.batch(7, 0, 1, 1));
         p.commit();
         plant(None);
         assert_eq!(verdict, durable(0, 0, 3));
@@ -675,7 +681,7 @@ mod planted {
     #[test]
     fn duplicate_early_takes_a_queued_batch_for_durable() {
         let mut p = Partition::at(0);
-        p.order(p.batch(7, 0, 0, 1));
+        p.submit(p.batch(7, 0, 0, 1));
         plant(Some(Fault::DuplicateEarly));
         let verdict = p.states.classify(&p.batch(7, 0, 0, 1));
         plant(None);

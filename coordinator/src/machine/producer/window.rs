@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_both_ends_exactly_and_nothing_else() {
+    fn find_requires_exact_first_and_last_sequence() {
         let mut window = Window::default();
         window.push(batch(0, 2, 10));
         window.push(batch(3, 5, 13));

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{
-    Cause, Client, Ctx, Decision, GATE_WAIT_MS, Named, Session, Then, TopicPartitions, TxnEntry,
-    TxnError, TxnState, check_session, is_next, persist,
+    AfterPersist, Cause, Client, Ctx, Decision, GATE_WAIT_MS, RequestedPartition, Session,
+    TopicPartitions, TxnEntry, TxnError, TxnState, check_session, is_next_session, persist,
 };
 
 /// The maximum number of partitions in one transaction.
@@ -23,7 +23,7 @@ pub enum AddClass {
 }
 
 impl AddClass {
-    fn is_old(self) -> bool {
+    fn lacks_producer_fenced(self) -> bool {
         match self {
             Self::Client(version) => version < 2,
             // Neither Produce nor TxnOffsetCommit returns `PRODUCER_FENCED (90)`.
@@ -33,7 +33,7 @@ impl AddClass {
 
     /// The error for a transaction that would exceed its limits. Versions that predate
     /// `TRANSACTION_ABORTABLE (120)` get `INVALID_REQUEST (42)`.
-    fn full(self) -> TxnError {
+    fn limit_error(self) -> TxnError {
         match self {
             Self::Client(version) if version < 4 => TxnError::InvalidRequest,
             Self::Client(_) | Self::Implicit => TxnError::TooLarge,
@@ -70,12 +70,16 @@ pub struct Verified {
 pub fn add_partitions(
     entry: Option<&TxnEntry>,
     session: Session,
-    named: &[Named],
+    requested: &[RequestedPartition],
     class: AddClass,
     client: Option<&Client>,
     ctx: &Ctx,
 ) -> Decision<Added> {
-    let missing = partitions_of(named.iter().filter(|named| named.topic_id.is_none()));
+    let missing = partitions_of(
+        requested
+            .iter()
+            .filter(|requested| requested.topic_id.is_none()),
+    );
     if !missing.is_empty() {
         return Decision::Answer(Added::Missing(missing));
     }
@@ -85,9 +89,9 @@ pub fn add_partitions(
         class,
         client,
         ctx,
-        named.is_empty(),
+        requested.is_empty(),
         |next| {
-            for one in named {
+            for one in requested {
                 let before = one
                     .topic_id
                     .and_then(|id| next.topic_ids.insert(one.topic.clone(), id));
@@ -124,14 +128,14 @@ fn add(
     class: AddClass,
     client: Option<&Client>,
     ctx: &Ctx,
-    nothing: bool,
+    is_empty: bool,
     insert: impl FnOnce(&mut TxnEntry) -> bool,
 ) -> Decision<Added> {
-    let entry = match open(entry, session, class.is_old()) {
+    let entry = match check_can_add(entry, session, class.lacks_producer_fenced()) {
         Ok(entry) => entry,
-        Err(refusal) => return refusal.into(),
+        Err(blocked) => return blocked.into(),
     };
-    if nothing {
+    if is_empty {
         return Decision::Answer(Added::InTxn(entry.txn_seq));
     }
     let mut next = entry.clone();
@@ -142,7 +146,7 @@ fn add(
         next.txn_seq += 1;
     }
     if !insert(&mut next) {
-        return Decision::Refuse(class.full());
+        return Decision::Refuse(class.limit_error());
     }
     let reply = Added::InTxn(next.txn_seq);
     if next == *entry {
@@ -152,7 +156,7 @@ fn add(
     if let Some(client) = client {
         next.client = Some(client.clone());
     }
-    let then = Then::Answer(reply);
+    let then = AfterPersist::Answer(reply);
     persist(entry.state, next, Vec::new(), Cause::Client, ctx, then)
 }
 
@@ -160,23 +164,23 @@ fn add(
 pub fn verify_partitions(
     entry: Option<&TxnEntry>,
     session: Session,
-    asked: &[Named],
+    requested: &[RequestedPartition],
 ) -> Decision<Verified> {
-    let entry = match open(entry, session, true) {
+    let entry = match check_can_add(entry, session, true) {
         Ok(entry) => entry,
-        Err(refusal) => return refusal.into(),
+        Err(blocked) => return blocked.into(),
     };
-    let is_in = |one: &&Named| {
+    let is_in = |one: &&RequestedPartition| {
         // A recreated topic has a new ID, and its partitions are not in the transaction.
         let ids = entry.topic_ids.get(&one.topic).zip(one.topic_id.as_ref());
-        let other = ids.is_some_and(|(known, asked)| known != asked);
+        let recreated = ids.is_some_and(|(known, requested)| known != requested);
         let known = entry.partitions.get(&one.topic);
         let known = known.is_some_and(|known| known.contains(&one.partition));
-        entry.state == TxnState::Ongoing && known && !other
+        entry.state == TxnState::Ongoing && known && !recreated
     };
     Decision::Answer(Verified {
         txn_seq: entry.txn_seq,
-        missing: partitions_of(asked.iter().filter(|one| !is_in(one))),
+        missing: partitions_of(requested.iter().filter(|one| !is_in(one))),
     })
 }
 
@@ -187,38 +191,43 @@ pub fn verify_group(
     session: Session,
     group: &str,
 ) -> Decision<Option<u64>> {
-    let entry = match open(entry, session, true) {
+    let entry = match check_can_add(entry, session, true) {
         Ok(entry) => entry,
-        Err(refusal) => return refusal.into(),
+        Err(blocked) => return blocked.into(),
     };
     let inside = entry.state == TxnState::Ongoing && entry.groups.contains(group);
     Decision::Answer(inside.then_some(entry.txn_seq))
 }
 
 /// Why a request cannot join or begin a transaction now.
-enum Shut {
-    Refuse(TxnError),
+enum Blocked {
+    Reject(TxnError),
     Wait,
 }
 
-impl<R> From<Shut> for Decision<R> {
-    fn from(shut: Shut) -> Self {
-        match shut {
-            Shut::Refuse(error) => Self::Refuse(error),
-            Shut::Wait => Self::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions),
+impl<R> From<Blocked> for Decision<R> {
+    fn from(blocked: Blocked) -> Self {
+        match blocked {
+            Blocked::Reject(error) => Self::Refuse(error),
+            Blocked::Wait => Self::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions),
         }
     }
 }
 
-fn open(entry: Option<&TxnEntry>, session: Session, old: bool) -> Result<&TxnEntry, Shut> {
-    let entry = entry.ok_or(Shut::Refuse(TxnError::InvalidProducerIdMapping))?;
-    if is_next(entry, session) {
-        return Err(Shut::Wait);
+fn check_can_add(
+    entry: Option<&TxnEntry>,
+    session: Session,
+    lacks_producer_fenced: bool,
+) -> Result<&TxnEntry, Blocked> {
+    let entry = entry.ok_or(Blocked::Reject(TxnError::InvalidProducerIdMapping))?;
+    if is_next_session(entry, session) {
+        return Err(Blocked::Wait);
     }
-    check_session(entry, session.pid, session.epoch, old).map_err(Shut::Refuse)?;
+    check_session(entry, session.pid, session.epoch, lacks_producer_fenced)
+        .map_err(Blocked::Reject)?;
     // `INV-T2`: a transaction's records must never precede the previous transaction's marker.
     if entry.state.prepared().is_some() || entry.is_gated() {
-        return Err(Shut::Wait);
+        return Err(Blocked::Wait);
     }
     Ok(entry)
 }
@@ -228,9 +237,11 @@ fn count(partitions: &TopicPartitions) -> usize {
 }
 
 /// Groups a request's partitions by topic.
-pub fn partitions_of<'a>(named: impl Iterator<Item = &'a Named>) -> TopicPartitions {
+pub fn partitions_of<'a>(
+    requested: impl Iterator<Item = &'a RequestedPartition>,
+) -> TopicPartitions {
     let mut partitions = TopicPartitions::new();
-    for one in named {
+    for one in requested {
         let known = partitions.entry(one.topic.clone()).or_default();
         known.insert(one.partition);
     }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use store_adapter::ids::{BrokerId, ProducerEpoch, ProducerId};
 use uuid::Uuid;
 
-use super::{Change, Fence, Groups, Owed, OwedEntry, TopicIds, TopicPartitions, TxnEntry};
+use super::{
+    Change, Fence, Groups, PendingDecision, PendingWork, TopicIds, TopicPartitions, TxnEntry,
+};
 use crate::machine::group::offsets::{TxnEnd, TxnNumber};
 
 /// The markers and offset decisions that a decided transaction must write.
@@ -33,7 +35,7 @@ pub struct Dispatch {
 
 /// The broker that leads a partition or coordinates a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Home {
+pub enum Destination {
     /// This broker.
     Here,
     /// Another broker.
@@ -48,13 +50,13 @@ pub enum Home {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
     /// This broker's share. It is attempted first, but a failure does not hold up the others.
-    pub local: OwedEntry,
+    pub local: PendingWork,
     /// Other brokers' shares, sent through their marker queues.
-    pub remote: BTreeMap<BrokerId, OwedEntry>,
+    pub remote: BTreeMap<BrokerId, PendingWork>,
     /// Partitions of deleted topics, which need no marker.
     pub void: TopicPartitions,
     /// Partitions and groups with no known owner yet. They keep the transaction in Prepare*.
-    pub homeless: OwedEntry,
+    pub homeless: PendingWork,
 }
 
 /// Identifies a marker queue entry.
@@ -68,7 +70,7 @@ pub struct EntryName {
     pub record_epoch: ProducerEpoch,
 }
 
-impl OwedEntry {
+impl PendingWork {
     /// Whether there are no partitions and no groups.
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty() && self.groups.is_empty()
@@ -119,7 +121,7 @@ impl OwedEntry {
 
 /// Derives the markers and offset decisions of an entry in Prepare* from its state alone
 /// (`INV-T1`); `None` in other states. An empty abort writes nothing but completes the same way.
-pub fn owed_by(entry: &TxnEntry) -> Option<Dispatch> {
+pub fn dispatch_of(entry: &TxnEntry) -> Option<Dispatch> {
     let commit = entry.state.prepared()?;
     Some(Dispatch {
         pid: entry.pid,
@@ -147,8 +149,8 @@ impl Dispatch {
     }
 
     /// The record of pending work to keep once `entries` are queued for other brokers.
-    pub fn owed(&self, entries: BTreeMap<BrokerId, OwedEntry>) -> Owed {
-        Owed {
+    pub fn owed(&self, entries: BTreeMap<BrokerId, PendingWork>) -> PendingDecision {
+        PendingDecision {
             txn_seq: self.txn_seq,
             producer_id: self.pid,
             record_epoch: self.record_epoch,
@@ -171,34 +173,34 @@ impl Dispatch {
 /// Splits the markers and offset decisions by the broker that must write them.
 pub fn plan(
     dispatch: &Dispatch,
-    partition_home: impl Fn(&str, Option<Uuid>, i32) -> Home,
-    group_home: impl Fn(&str) -> Home,
+    partition_owner: impl Fn(&str, Option<Uuid>, i32) -> Destination,
+    group_owner: impl Fn(&str) -> Destination,
 ) -> Plan {
     let mut plan = Plan::default();
     for (topic, partitions) in &dispatch.partitions {
         let id = dispatch.topic_ids.get(topic).copied();
         for partition in partitions {
-            let entry = match partition_home(topic, id, *partition) {
-                Home::Here => &mut plan.local,
-                Home::Broker(broker) => plan.remote.entry(broker).or_default(),
+            let entry = match partition_owner(topic, id, *partition) {
+                Destination::Here => &mut plan.local,
+                Destination::Broker(broker) => plan.remote.entry(broker).or_default(),
                 // A tombstone proves deletion only for a known topic ID.
-                Home::Deleted if id.is_some() => {
+                Destination::Deleted if id.is_some() => {
                     plan.void
                         .entry(topic.clone())
                         .or_default()
                         .insert(*partition);
                     continue;
                 }
-                Home::Deleted | Home::Unknown => &mut plan.homeless,
+                Destination::Deleted | Destination::Unknown => &mut plan.homeless,
             };
             entry.add(topic, id, *partition);
         }
     }
     for group in &dispatch.groups {
-        let entry = match group_home(group) {
-            Home::Here => &mut plan.local,
-            Home::Broker(broker) => plan.remote.entry(broker).or_default(),
-            Home::Deleted | Home::Unknown => &mut plan.homeless,
+        let entry = match group_owner(group) {
+            Destination::Here => &mut plan.local,
+            Destination::Broker(broker) => plan.remote.entry(broker).or_default(),
+            Destination::Deleted | Destination::Unknown => &mut plan.homeless,
         };
         entry.groups.insert(group.clone());
     }
@@ -206,25 +208,25 @@ pub fn plan(
 }
 
 /// Removes pending work that a broker has confirmed in a done file. The file's name and body must
-/// both carry `txn_seq`. Only `what`, the work listed in the body, is removed: anything routed to
-/// the broker later stays pending. Returns `None` if none of it was pending at that broker.
+/// both carry `txn_seq`. Only `confirmed`, the work listed in the body, is removed: anything routed
+/// to the broker later stays pending. Returns `None` if none of it was pending at that broker.
 pub fn confirm(
     entry: &TxnEntry,
     done: &EntryName,
     txn_seq: u64,
-    what: &OwedEntry,
+    confirmed: &PendingWork,
 ) -> Option<Change> {
     let mut next = entry.clone();
-    for owed in &mut next.owed {
-        let same = owed.txn_seq == txn_seq
-            && owed.producer_id == done.pid
-            && owed.record_epoch == done.record_epoch;
-        if let Some(one) = owed.entries.get_mut(&done.broker).filter(|_| same) {
-            one.remove(what);
+    for pending in &mut next.owed {
+        let same = pending.txn_seq == txn_seq
+            && pending.producer_id == done.pid
+            && pending.record_epoch == done.record_epoch;
+        if let Some(one) = pending.entries.get_mut(&done.broker).filter(|_| same) {
+            one.remove(confirmed);
         }
     }
-    next.drop_settled();
-    (next != *entry).then(|| quiet(next))
+    next.drop_confirmed();
+    (next != *entry).then(|| without_transition(next))
 }
 
 /// Drops the pending markers of topics that have a tombstone. Returns `None` if there are none.
@@ -233,7 +235,7 @@ pub fn forget_deleted(entry: &TxnEntry, is_deleted: impl Fn(Uuid) -> bool) -> Op
     for one in next
         .owed
         .iter_mut()
-        .flat_map(|owed| owed.entries.values_mut())
+        .flat_map(|pending| pending.entries.values_mut())
     {
         let gone: Vec<_> = {
             let ids = one.topic_ids.iter();
@@ -246,8 +248,8 @@ pub fn forget_deleted(entry: &TxnEntry, is_deleted: impl Fn(Uuid) -> bool) -> Op
             one.topic_ids.remove(&topic);
         }
     }
-    next.drop_settled();
-    (next != *entry).then(|| quiet(next))
+    next.drop_confirmed();
+    (next != *entry).then(|| without_transition(next))
 }
 
 /// Reassigns pending work to the current partition leaders and group coordinators. Work with no
@@ -258,57 +260,61 @@ pub fn forget_deleted(entry: &TxnEntry, is_deleted: impl Fn(Uuid) -> bool) -> Op
 pub fn reroute(
     entry: &TxnEntry,
     own: BrokerId,
-    partition_home: impl Fn(&str, Option<Uuid>, i32) -> Home,
-    group_home: impl Fn(&str) -> Home,
+    partition_owner: impl Fn(&str, Option<Uuid>, i32) -> Destination,
+    group_owner: impl Fn(&str) -> Destination,
 ) -> Option<(Change, Vec<EntryName>)> {
     let mut next = entry.clone();
-    let mut doomed = Vec::new();
-    for owed in &mut next.owed {
-        let before = std::mem::take(&mut owed.entries);
+    let mut obsolete = Vec::new();
+    for pending in &mut next.owed {
+        let before = std::mem::take(&mut pending.entries);
         for (broker, one) in &before {
-            let home = |found: Home| match found {
-                Home::Broker(new) => new,
-                Home::Here => own,
-                Home::Deleted | Home::Unknown => *broker,
+            let target = |found: Destination| match found {
+                Destination::Broker(new) => new,
+                Destination::Here => own,
+                Destination::Deleted | Destination::Unknown => *broker,
             };
             for (topic, partitions) in &one.partitions {
                 let id = one.topic_ids.get(topic).copied();
                 for partition in partitions {
-                    let to = home(partition_home(topic, id, *partition));
-                    owed.entries
+                    let to = target(partition_owner(topic, id, *partition));
+                    pending
+                        .entries
                         .entry(to)
                         .or_default()
                         .add(topic, id, *partition);
                 }
             }
             for group in &one.groups {
-                let to = owed.entries.entry(home(group_home(group))).or_default();
+                let to = pending
+                    .entries
+                    .entry(target(group_owner(group)))
+                    .or_default();
                 to.groups.insert(group.clone());
             }
         }
         let gone = before
             .keys()
-            .filter(|broker| !owed.entries.contains_key(broker));
-        doomed.extend(gone.map(|broker| EntryName {
+            .filter(|broker| !pending.entries.contains_key(broker));
+        obsolete.extend(gone.map(|broker| EntryName {
             broker: *broker,
-            pid: owed.producer_id,
-            record_epoch: owed.record_epoch,
+            pid: pending.producer_id,
+            record_epoch: pending.record_epoch,
         }));
     }
-    (next != *entry).then(|| (quiet(next), doomed))
+    (next != *entry).then(|| (without_transition(next), obsolete))
 }
 
 impl TxnEntry {
-    fn drop_settled(&mut self) {
-        for owed in &mut self.owed {
-            owed.entries.retain(|_, one| !one.is_empty());
+    fn drop_confirmed(&mut self) {
+        for pending in &mut self.owed {
+            pending.entries.retain(|_, one| !one.is_empty());
         }
-        self.owed.retain(|owed| !owed.entries.is_empty());
+        self.owed.retain(|pending| !pending.entries.is_empty());
     }
 }
 
 /// A change without a state transition: it writes no history and does not delay expiration.
-fn quiet(next: TxnEntry) -> Change {
+fn without_transition(next: TxnEntry) -> Change {
     Change {
         next: Some(next),
         fences: Vec::new(),

@@ -3,8 +3,8 @@
 use store_adapter::ids::ProducerEpoch;
 
 use super::{
-    Cause, Client, Ctx, Decision, END_WAIT_MS, EPOCH_LAST, Fence, GATE_WAIT_MS, Session, Then,
-    TxnEntry, TxnError, TxnState, check_session, is_next, persist,
+    AfterPersist, Cause, Client, Ctx, Decision, END_WAIT_MS, EPOCH_LAST, Fence, GATE_WAIT_MS,
+    Session, TxnEntry, TxnError, TxnState, check_session, is_next_session, persist,
 };
 
 /// An EndTxn request.
@@ -25,7 +25,7 @@ pub type EndReply = Option<Session>;
 
 /// The cause of an abort and the client to record with it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Doing<'a> {
+pub(super) struct AbortOrigin<'a> {
     pub(super) cause: Cause,
     pub(super) client: Option<&'a Client>,
 }
@@ -39,11 +39,11 @@ pub fn end_txn(entry: Option<&TxnEntry>, request: &EndTxn, ctx: &Ctx) -> Decisio
         return end_v1(entry, request, ctx);
     }
     let Session { pid, epoch } = request.session;
-    if is_next(entry, request.session) {
+    if is_next_session(entry, request.session) {
         return Decision::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions);
     }
     if is_retry(entry, request.session) {
-        return retried(entry, request.commit);
+        return handle_retry(entry, request.commit);
     }
     match check_session(entry, pid, epoch, false) {
         // `i16::MAX` only fences a retired producer ID; no producer is given that epoch.
@@ -65,11 +65,11 @@ fn end_v1(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
         next.coordinator_epoch = Some(ctx.slot_epoch);
         next.txn_version = ctx.version.min(1);
         next.client.clone_from(&request.client);
-        let then = Then::Finish(None, TxnError::CoordinatorNotAvailable);
+        let then = AfterPersist::Finish(None, TxnError::CoordinatorNotAvailable);
         return persist(entry.state, next, Vec::new(), Cause::Client, ctx, then);
     }
     match (entry.state.prepared(), entry.state.completed()) {
-        (Some(commit), _) => joined(commit == request.commit),
+        (Some(commit), _) => handle_prepared(commit == request.commit),
         (_, Some(commit)) if commit == request.commit => Decision::Answer(None),
         _ => Decision::Refuse(TxnError::InvalidTxnState),
     }
@@ -79,7 +79,7 @@ fn end_v1(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
 fn end_v2(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
     match (entry.state.prepared(), entry.record_epoch) {
         // An EndTxn below version 5 made the decision and did not bump the epoch.
-        (Some(decided), None) => return joined(decided == request.commit),
+        (Some(decided), None) => return handle_prepared(decided == request.commit),
         // The client already has the bumped epoch: the coordinator responded, then crashed before
         // it saved Complete*.
         (Some(_), Some(_)) => {
@@ -103,7 +103,7 @@ fn end_v2(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
         next.txn_seq += 1;
     }
     next.client.clone_from(&request.client);
-    let Some(mut next) = raised(next, 2, ctx) else {
+    let Some(mut next) = bump_epoch(next, 2, ctx) else {
         return Decision::NeedsId;
     };
     next.state = TxnState::prepare(request.commit);
@@ -117,8 +117,8 @@ fn end_v2(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
             epoch: next.epoch,
         },
     };
-    let fences = last_fence(&next);
-    let then = Then::Finish(Some(reply), TxnError::CoordinatorNotAvailable);
+    let fences = retirement_fence(&next);
+    let then = AfterPersist::Finish(Some(reply), TxnError::CoordinatorNotAvailable);
     persist(entry.state, next, fences, Cause::Client, ctx, then)
 }
 
@@ -133,13 +133,13 @@ fn is_retry(entry: &TxnEntry, session: Session) -> bool {
 }
 
 /// Handles a request with the previous epoch: its response was lost, or its producer was fenced.
-fn retried(entry: &TxnEntry, commit: bool) -> Decision<EndReply> {
+fn handle_retry(entry: &TxnEntry, commit: bool) -> Decision<EndReply> {
     // Never return an epoch that belongs to another producer instance or only serves as a fence.
-    let is_its_own = entry.last_epoch.is_some() && entry.epoch.0 <= EPOCH_LAST;
+    let owns_epoch = entry.last_epoch.is_some() && entry.epoch.0 <= EPOCH_LAST;
     match (entry.state.prepared(), entry.state.completed()) {
-        (Some(decided), _) => joined(decided == commit),
+        (Some(decided), _) => handle_prepared(decided == commit),
         (_, Some(decided)) if decided != commit => Decision::Refuse(TxnError::InvalidTxnState),
-        (_, Some(_)) if is_its_own => Decision::Answer(Some(Session {
+        (_, Some(_)) if owns_epoch => Decision::Answer(Some(Session {
             pid: entry.pid,
             epoch: entry.epoch,
         })),
@@ -149,7 +149,7 @@ fn retried(entry: &TxnEntry, commit: bool) -> Decision<EndReply> {
 
 /// Handles EndTxn in Prepare*. A retry of the `same` decision waits for the markers. The opposite
 /// one gets `CONCURRENT_TRANSACTIONS (51)`, as clients treat `INVALID_TXN_STATE (48)` as fatal.
-fn joined(same: bool) -> Decision<EndReply> {
+fn handle_prepared(same: bool) -> Decision<EndReply> {
     if same {
         Decision::Wait(END_WAIT_MS, TxnError::CoordinatorNotAvailable)
     } else {
@@ -161,13 +161,13 @@ fn joined(same: bool) -> Decision<EndReply> {
 /// makes every partition reject later batches with the old one.
 pub(super) fn abort_open<R>(
     entry: &TxnEntry,
-    doing: Doing<'_>,
+    origin: AbortOrigin<'_>,
     ctx: &Ctx,
-    then: Then<R>,
+    then: AfterPersist<R>,
 ) -> Decision<R> {
     let mut next = entry.clone();
-    next.client = doing.client.cloned();
-    let Some(mut next) = raised(next, ctx.version, ctx) else {
+    next.client = origin.client.cloned();
+    let Some(mut next) = bump_epoch(next, ctx.version, ctx) else {
         return Decision::NeedsId;
     };
     next.state = TxnState::PrepareAbort;
@@ -175,12 +175,12 @@ pub(super) fn abort_open<R>(
         pid: next.pid,
         epoch: next.epoch,
     }];
-    persist(entry.state, next, fences, doing.cause, ctx, then)
+    persist(entry.state, next, fences, origin.cause, ctx, then)
 }
 
 /// Bumps the entry's epoch. Returns `None` if the epochs are exhausted and `ctx` has no spare
 /// producer ID to rotate to.
-fn raised(mut next: TxnEntry, version: i8, ctx: &Ctx) -> Option<TxnEntry> {
+fn bump_epoch(mut next: TxnEntry, version: i8, ctx: &Ctx) -> Option<TxnEntry> {
     if version >= 2 && next.epoch.0 >= EPOCH_LAST {
         next.next_pid = Some(ctx.spare?);
     }
@@ -194,7 +194,7 @@ fn raised(mut next: TxnEntry, version: i8, ctx: &Ctx) -> Option<TxnEntry> {
 }
 
 /// If the producer ID is being rotated, returns the fence that retires it permanently.
-fn last_fence(next: &TxnEntry) -> Vec<Fence> {
+fn retirement_fence(next: &TxnEntry) -> Vec<Fence> {
     let fence = next.next_pid.map(|_| Fence {
         pid: next.pid,
         epoch: ProducerEpoch(i16::MAX),

@@ -115,7 +115,7 @@ pub struct Client {
 
 /// One broker's share of a decided transaction: the markers and offset decisions to write.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct OwedEntry {
+pub struct PendingWork {
     /// Partitions that need a marker.
     pub partitions: TopicPartitions,
     /// The IDs of their topics.
@@ -126,7 +126,7 @@ pub struct OwedEntry {
 
 /// Markers and offset decisions that are queued at other brokers and not yet confirmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Owed {
+pub struct PendingDecision {
     /// The transaction's sequence number.
     pub txn_seq: u64,
     /// The transaction's producer ID.
@@ -138,7 +138,7 @@ pub struct Owed {
     /// `true` for a commit, `false` for an abort.
     pub commit: bool,
     /// The pending work of each broker.
-    pub entries: BTreeMap<BrokerId, OwedEntry>,
+    pub entries: BTreeMap<BrokerId, PendingWork>,
 }
 
 /// The state of one transactional ID.
@@ -179,7 +179,7 @@ pub struct TxnEntry {
     /// The transaction protocol version last used. Version 2 bumps the epoch per transaction.
     pub txn_version: i8,
     /// Markers and offset decisions that other brokers have not yet confirmed.
-    pub owed: Vec<Owed>,
+    pub owed: Vec<PendingDecision>,
 }
 
 impl TxnEntry {
@@ -208,13 +208,18 @@ impl TxnEntry {
     }
 
     /// Whether other brokers have yet to confirm a marker or offset decision.
-    pub fn owes(&self) -> bool {
+    pub fn has_pending_work(&self) -> bool {
         !self.owed.is_empty()
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn owes(&self) -> bool {
+        self.has_pending_work()
     }
 
     /// Whether a new transaction or session must wait for other brokers to confirm (`INV-T2`).
     pub fn is_gated(&self) -> bool {
-        self.owes() && !planted(Fault::GateLeftOut)
+        self.has_pending_work() && !planted(Fault::GateLeftOut)
     }
 
     pub(super) fn clear_transaction(&mut self) {

@@ -54,11 +54,11 @@ pub enum TxnError {
 }
 
 impl TxnError {
-    /// If `old`, replaces `PRODUCER_FENCED (90)` with `INVALID_PRODUCER_EPOCH (47)`. This applies
-    /// to InitProducerId below version 4; AddPartitionsToTxn, AddOffsetsToTxn and EndTxn below
-    /// version 2; and every version of Produce and TxnOffsetCommit.
-    pub(super) fn of_old(self, old: bool) -> Self {
-        if old && self == Self::ProducerFenced {
+    /// If `lacks_producer_fenced`, replaces `PRODUCER_FENCED (90)` with `INVALID_PRODUCER_EPOCH
+    /// (47)`. This applies to InitProducerId below version 4; AddPartitionsToTxn, AddOffsetsToTxn
+    /// and EndTxn below version 2; and every version of Produce and TxnOffsetCommit.
+    pub(super) fn downgrade_fenced(self, lacks_producer_fenced: bool) -> Self {
+        if lacks_producer_fenced && self == Self::ProducerFenced {
             Self::InvalidProducerEpoch
         } else {
             self

@@ -3,10 +3,10 @@
 use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
-use super::end::{Doing, abort_open};
+use super::end::{AbortOrigin, abort_open};
 use super::{
-    Cause, Client, Ctx, Decision, EPOCH_LAST, Fence, GATE_WAIT_MS, Then, TxnEntry, TxnError,
-    TxnState, is_next, persist,
+    AfterPersist, Cause, Client, Ctx, Decision, EPOCH_LAST, Fence, GATE_WAIT_MS, TxnEntry,
+    TxnError, TxnState, is_next_session, persist,
 };
 
 /// A producer ID and epoch, which together identify a producer session.
@@ -66,17 +66,17 @@ pub fn init_producer_id(
         return Decision::Refuse(TxnError::InvalidTransactionTimeout);
     }
     let Some(entry) = entry else {
-        return first(request, ctx);
+        return init_new_id(request, ctx);
     };
-    let old = request.version < 4;
-    match begin(entry, claim, request, ctx) {
-        Decision::Refuse(error) => Decision::Refuse(error.of_old(old)),
+    let lacks_producer_fenced = request.version < 4;
+    match init_existing_id(entry, claim, request, ctx) {
+        Decision::Refuse(error) => Decision::Refuse(error.downgrade_fenced(lacks_producer_fenced)),
         decision => decision,
     }
 }
 
 /// Gives an unknown transactional ID a fresh producer ID, ignoring any in the request.
-fn first(request: &InitProducerId, ctx: &Ctx) -> Decision<InitReply> {
+fn init_new_id(request: &InitProducerId, ctx: &Ctx) -> Decision<InitReply> {
     let Some(pid) = ctx.spare else {
         return Decision::NeedsId;
     };
@@ -86,11 +86,11 @@ fn first(request: &InitProducerId, ctx: &Ctx) -> Decision<InitReply> {
         pid,
         epoch: next.epoch,
     };
-    let then = Then::Answer(reply);
+    let then = AfterPersist::Answer(reply);
     persist(TxnState::Empty, next, Vec::new(), Cause::Client, ctx, then)
 }
 
-fn begin(
+fn init_existing_id(
     entry: &TxnEntry,
     claim: Option<Session>,
     request: &InitProducerId,
@@ -98,7 +98,7 @@ fn begin(
 ) -> Decision<InitReply> {
     let known = |claim: Session| {
         let rotated = entry.prev_pid == Some(claim.pid) && claim.epoch.0 >= EPOCH_LAST;
-        claim.pid == entry.pid || rotated || is_next(entry, claim)
+        claim.pid == entry.pid || rotated || is_next_session(entry, claim)
     };
     if claim.is_some_and(|claim| !known(claim)) {
         return Decision::Refuse(TxnError::ProducerFenced);
@@ -108,15 +108,15 @@ fn begin(
     }
     if entry.state == TxnState::Ongoing && !planted(Fault::RejoinWithoutAbort) {
         // Abort first, or the new producer could commit records that the old one wrote.
-        let then = Then::AskAgain(TxnError::ConcurrentTransactions);
-        let doing = Doing {
+        let then = AfterPersist::AskAgain(TxnError::ConcurrentTransactions);
+        let origin = AbortOrigin {
             cause: Cause::NewSession,
             client: request.client.as_ref(),
         };
-        return abort_open(entry, doing, ctx, then);
+        return abort_open(entry, origin, ctx, then);
     }
-    match raise(entry, claim, ctx) {
-        Ok(Some(raised)) => settle(entry, raised, request, ctx),
+    match next_session(entry, claim, ctx) {
+        Ok(Some(bumped)) => persist_session(entry, bumped, request, ctx),
         Ok(None) => Decision::NeedsId,
         Err(error) => Decision::Refuse(error),
     }
@@ -124,7 +124,7 @@ fn begin(
 
 /// The entry's producer IDs and epochs after InitProducerId.
 #[derive(Debug, Clone, Copy)]
-struct Raised {
+struct Bumped {
     session: Session,
     last_epoch: Option<ProducerEpoch>,
     prev_pid: Option<ProducerId>,
@@ -132,13 +132,17 @@ struct Raised {
 
 /// Chooses the next epoch, rotating the producer ID if its epochs are exhausted. Returns `None` if
 /// that needs a spare producer ID and `ctx` has none.
-fn raise(entry: &TxnEntry, claim: Option<Session>, ctx: &Ctx) -> Result<Option<Raised>, TxnError> {
+fn next_session(
+    entry: &TxnEntry,
+    claim: Option<Session>,
+    ctx: &Ctx,
+) -> Result<Option<Bumped>, TxnError> {
     let current = claim.is_none_or(|c| c.pid == entry.pid && c.epoch == entry.epoch);
     if entry.epoch.0 >= EPOCH_LAST {
         if !current {
             return Err(TxnError::UnknownServerError);
         }
-        let raised = ctx.spare.map(|pid| Raised {
+        let bumped = ctx.spare.map(|pid| Bumped {
             session: Session {
                 pid,
                 epoch: ProducerEpoch(0),
@@ -146,18 +150,18 @@ fn raise(entry: &TxnEntry, claim: Option<Session>, ctx: &Ctx) -> Result<Option<R
             last_epoch: claim.map(|_| entry.epoch),
             prev_pid: Some(entry.pid),
         });
-        return Ok(raised);
+        return Ok(bumped);
     }
     let (epoch, last_epoch) = if current {
         let epoch = ProducerEpoch(entry.epoch.0 + 1);
         (epoch, claim.map(|_| entry.epoch))
-    } else if claim.is_some_and(|claim| is_last(entry, claim)) {
+    } else if claim.is_some_and(|claim| is_previous_session(entry, claim)) {
         // A retry after a lost response: return the same epoch again.
         (entry.epoch, entry.last_epoch)
     } else {
         return Err(TxnError::ProducerFenced);
     };
-    Ok(Some(Raised {
+    Ok(Some(Bumped {
         session: Session {
             pid: entry.pid,
             epoch,
@@ -169,7 +173,7 @@ fn raise(entry: &TxnEntry, claim: Option<Session>, ctx: &Ctx) -> Result<Option<R
 
 /// Whether `claim` is the session before the current one. Right after a rotation, that session has
 /// the previous producer ID.
-fn is_last(entry: &TxnEntry, claim: Session) -> bool {
+fn is_previous_session(entry: &TxnEntry, claim: Session) -> bool {
     let rotated = entry.last_epoch.is_some_and(|last| last > entry.epoch);
     let pid = if rotated {
         entry.prev_pid
@@ -179,28 +183,28 @@ fn is_last(entry: &TxnEntry, claim: Session) -> bool {
     entry.last_epoch == Some(claim.epoch) && pid == Some(claim.pid)
 }
 
-fn settle(
+fn persist_session(
     entry: &TxnEntry,
-    raised: Raised,
+    bumped: Bumped,
     request: &InitProducerId,
     ctx: &Ctx,
 ) -> Decision<InitReply> {
     let mut next = entry.clone();
-    next.pid = raised.session.pid;
-    next.epoch = raised.session.epoch;
-    next.last_epoch = raised.last_epoch;
-    next.prev_pid = raised.prev_pid;
+    next.pid = bumped.session.pid;
+    next.epoch = bumped.session.epoch;
+    next.last_epoch = bumped.last_epoch;
+    next.prev_pid = bumped.prev_pid;
     next.state = TxnState::Empty;
     next.clear_transaction();
     next.start_ms = None;
     next.timeout_ms = request.timeout_ms;
     next.client.clone_from(&request.client);
     let mut fences = Vec::new();
-    if raised.session.pid == entry.pid {
-        if raised.session.epoch.0 > 0 {
+    if bumped.session.pid == entry.pid {
+        if bumped.session.epoch.0 > 0 {
             fences.push(Fence {
                 pid: entry.pid,
-                epoch: raised.session.epoch,
+                epoch: bumped.session.epoch,
             });
         }
         // Publish the retired ID's fence again, in case of a crash right after the rotation.
@@ -214,6 +218,6 @@ fn settle(
             epoch: ProducerEpoch(i16::MAX),
         });
     }
-    let then = Then::Answer(raised.session);
+    let then = AfterPersist::Answer(bumped.session);
     persist(entry.state, next, fences, Cause::Client, ctx, then)
 }

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use super::scene::*;
+use super::fixtures::*;
 use super::*;
 
 /// The states, each with the epoch that its client holds.
@@ -28,12 +28,12 @@ fn states() -> Vec<(String, Option<TxnEntry>, i16)> {
         add(format!("Ongoing e={epoch}"), ongoing(epoch), epoch);
         for (version, protocol) in [(4, "TV1"), (5, "TV2")] {
             for commit in [true, false] {
-                let way = if commit { "Commit" } else { "Abort" };
-                let name = |what: &str| format!("{what}{way} of e={epoch}, {protocol}");
+                let outcome = if commit { "Commit" } else { "Abort" };
+                let name = |what: &str| format!("{what}{outcome} of e={epoch}, {protocol}");
                 add(name("Prepare"), prepared(epoch, version, commit), epoch);
                 add(name("Complete"), completed(epoch, version, commit), epoch);
-                let owed = owed(epoch, version, commit);
-                add(format!("{}, owed", name("Complete")), owed, epoch);
+                let pending = unconfirmed(epoch, version, commit);
+                add(format!("{}, owed", name("Complete")), pending, epoch);
             }
         }
         for (level, protocol) in [(1, "TV1"), (2, "TV2")] {
@@ -60,30 +60,30 @@ fn row<R: Clone>(
     decision: &Decision<R>,
     show: impl Fn(&R) -> String,
 ) -> Row {
-    let mut text = told(decision, show);
+    let mut text = show_decision(decision, show);
     if let Decision::Persist(change, _) = decision {
         let next = change.next.as_ref().map_or("gone".to_owned(), state);
         write!(text, "\n    -> {next}").unwrap();
         for fence in &change.fences {
             write!(text, "; fences {} below {}", fence.pid.0, fence.epoch.0).unwrap();
         }
-        if let Some(owed) = change.next.as_ref().and_then(owed_by) {
-            write!(text, "; {}", markers(&owed)).unwrap();
+        if let Some(pending) = change.next.as_ref().and_then(dispatch_of) {
+            write!(text, "; {}", markers(&pending)).unwrap();
         }
         assert_ne!(change.next.as_ref(), before, "{name}: nothing changes");
     }
     (name, text)
 }
 
-fn markers(owed: &Dispatch) -> String {
+fn markers(pending: &Dispatch) -> String {
     format!(
         "{} of #{} at ({}, {}) for {:?} {:?}",
-        if owed.commit { "COMMIT" } else { "ABORT" },
-        owed.txn_seq,
-        owed.pid.0,
-        owed.marker_epoch.0,
-        owed.partitions,
-        owed.groups
+        if pending.commit { "COMMIT" } else { "ABORT" },
+        pending.txn_seq,
+        pending.pid.0,
+        pending.marker_epoch.0,
+        pending.partitions,
+        pending.groups
     )
 }
 
@@ -104,7 +104,7 @@ fn state(entry: &TxnEntry) -> String {
 }
 
 /// Adds the row for `transaction.version` 2, and the row for version 1 if it differs.
-fn levels(rows: &mut Vec<Row>, make: impl Fn(&Ctx) -> Row) {
+fn push_per_version(rows: &mut Vec<Row>, make: impl Fn(&Ctx) -> Row) {
     let (first, second) = (make(&ctx(1)), make(&ctx(2)));
     if first.1 != second.1 {
         let name = format!("{}, at transaction.version 1", first.0);
@@ -114,12 +114,12 @@ fn levels(rows: &mut Vec<Row>, make: impl Fn(&Ctx) -> Row) {
 }
 
 /// The rows for client requests with the producer ID and epoch `at`.
-fn asked(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
+fn client_rows(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
     let (pid, epoch) = (at.pid.0, at.epoch.0);
     let of = |what: &str| format!("{what}, {relation} ({pid}, {epoch})");
     let mut rows = Vec::new();
     for version in [3, 4] {
-        levels(&mut rows, |ctx| {
+        push_per_version(&mut rows, |ctx| {
             let decision = init_producer_id(entry, &init(version, (pid, epoch)), ctx);
             let name = of(&format!("InitProducerId v{version}"));
             row(entry, name, &decision, show_session)
@@ -127,10 +127,10 @@ fn asked(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
     }
     for version in [1, 4, 5] {
         for commit in [true, false] {
-            levels(&mut rows, |ctx| {
+            push_per_version(&mut rows, |ctx| {
                 let decision = end_txn(entry, &end(version, pid, epoch, commit), ctx);
-                let way = if commit { "commit" } else { "abort" };
-                let name = of(&format!("EndTxn v{version} {way}"));
+                let outcome = if commit { "commit" } else { "abort" };
+                let name = of(&format!("EndTxn v{version} {outcome}"));
                 row(entry, name, &decision, show_end)
             });
         }
@@ -140,8 +140,8 @@ fn asked(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
         (AddClass::Client(3), "AddPartitionsToTxn v3 A-0"),
         (AddClass::Implicit, "implicit A-0"),
     ] {
-        levels(&mut rows, |ctx| {
-            let decision = add_partitions(entry, at, &[named("A", 0)], class, None, ctx);
+        push_per_version(&mut rows, |ctx| {
+            let decision = add_partitions(entry, at, &[requested("A", 0)], class, None, ctx);
             row(entry, of(what), &decision, show_added)
         });
     }
@@ -150,12 +150,12 @@ fn asked(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
         (AddClass::Client(3), "AddOffsetsToTxn v3 h"),
         (AddClass::Implicit, "implicit h"),
     ] {
-        levels(&mut rows, |ctx| {
+        push_per_version(&mut rows, |ctx| {
             let decision = add_groups(entry, at, &group, class, None, ctx);
             row(entry, of(what), &decision, show_added)
         });
     }
-    let decision = verify_partitions(entry, at, &[named("A", 0), named("A", 1)]);
+    let decision = verify_partitions(entry, at, &[requested("A", 0), requested("A", 1)]);
     let show = |verified: &Verified| format!("but {:?}", verified.missing);
     rows.push(row(entry, of("verify A-0 A-1"), &decision, show));
     for group in ["g", "h"] {
@@ -171,35 +171,35 @@ fn asked(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
 }
 
 /// The rows for timeout, expiration, admin abort and completion.
-fn by_itself(entry: &TxnEntry) -> Vec<Row> {
+fn coordinator_rows(entry: &TxnEntry) -> Vec<Row> {
     let late = |ctx: &Ctx| Ctx {
         now_ms: NOW + 604_800_000,
         ..*ctx
     };
     let nothing = |(): &()| "-".to_owned();
     let mut rows = Vec::new();
-    levels(&mut rows, |ctx| {
+    push_per_version(&mut rows, |ctx| {
         let decision = time_out(entry, &late(ctx));
         let name = "the reaper, late".to_owned();
         let aborted = |aborted: &bool| if *aborted { "aborted" } else { "-" }.to_owned();
         row(Some(entry), name, &decision, aborted)
     });
-    levels(&mut rows, |ctx| {
+    push_per_version(&mut rows, |ctx| {
         let decision = expire(entry, 604_800_000, &late(ctx));
         let name = "expiry, late".to_owned();
         row(Some(entry), name, &decision, nothing)
     });
     for (relation, epoch) in [("current", entry.epoch.0), ("stale", entry.epoch.0 - 1)] {
-        levels(&mut rows, |ctx| {
+        push_per_version(&mut rows, |ctx| {
             let session = session(entry.pid.0, epoch);
             let decision = abort(Some(entry), Some(session), None, ctx);
             let name = format!("an administrator aborts it, {relation}");
             row(Some(entry), name, &decision, nothing)
         });
     }
-    if owed_by(entry).is_some() {
+    if dispatch_of(entry).is_some() {
         let change = complete(entry, &local(entry), &ctx(2)).unwrap();
-        let decision = Decision::Persist(Box::new(change), Then::Answer(()));
+        let decision = Decision::Persist(Box::new(change), AfterPersist::Answer(()));
         let name = "every marker is durable".to_owned();
         rows.push(row(Some(entry), name, &decision, nothing));
     }
@@ -228,14 +228,14 @@ fn rows(entry: Option<&TxnEntry>, held: i16) -> Vec<Row> {
     let mut seen = BTreeSet::new();
     claims.retain(|claim| seen.insert(claim.1));
     for (relation, (pid, epoch)) in claims {
-        rows.extend(asked(entry, relation, session(pid, epoch)));
+        rows.extend(client_rows(entry, relation, session(pid, epoch)));
     }
-    rows.extend(entry.map(by_itself).unwrap_or_default());
+    rows.extend(entry.map(coordinator_rows).unwrap_or_default());
     rows
 }
 
 #[test]
-fn the_matrix_is_as_written() {
+fn transitions_match_the_golden_matrix() {
     let mut text = String::from(
         "Transactions: state x request x epochs -> reply, next state, effects.\n\
          A reply begins with Kafka's error code; #n is the number of a transaction.\n\
@@ -244,8 +244,8 @@ fn the_matrix_is_as_written() {
     for (name, entry, held) in states() {
         let is = entry.as_ref().map_or("-".to_owned(), state);
         writeln!(text, "\n== {name}\n   {is}").unwrap();
-        for (name, told) in rows(entry.as_ref(), held) {
-            writeln!(text, "{name}: {told}").unwrap();
+        for (name, response) in rows(entry.as_ref(), held) {
+            writeln!(text, "{name}: {response}").unwrap();
         }
     }
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/txn_matrix.txt");

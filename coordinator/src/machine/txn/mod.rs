@@ -3,8 +3,8 @@
 //!
 //! Each function returns a [`Decision`]. Its change must be durable before any marker is written or
 //! the response is sent (`INV-T1`). Markers are not part of the decision: they are derived from the
-//! state ([`owed_by`], [`plan`]). The original request, its retries, the reconcile pass and a new
-//! coordinator therefore finish a transaction the same way. Every step is safe to repeat.
+//! state ([`dispatch_of`], [`plan`]). The original request, its retries, the reconcile pass and a
+//! new coordinator therefore finish a transaction the same way. Every step is safe to repeat.
 
 mod add;
 mod dispatch;
@@ -13,15 +13,15 @@ mod entry;
 mod error;
 mod init;
 mod server;
-mod shown;
 mod trace;
+mod view;
 
+#[cfg(test)]
+mod fixtures;
 #[cfg(test)]
 mod matrix_tests;
 #[cfg(test)]
 mod model_tests;
-#[cfg(test)]
-mod scene;
 #[cfg(test)]
 mod vector_tests;
 
@@ -32,18 +32,26 @@ use uuid::Uuid;
 
 pub use add::{AddClass, Added, GROUPS_MAX, PARTITIONS_MAX, Verified, add_groups, add_partitions};
 pub use add::{partitions_of, verify_group, verify_partitions};
-pub use dispatch::{Dispatch, EntryName, Home, Plan};
-pub use dispatch::{confirm, forget_deleted, owed_by, plan, reroute};
+pub use dispatch::{Destination, Dispatch, EntryName, Plan};
+pub use dispatch::{confirm, dispatch_of, forget_deleted, plan, reroute};
 pub use end::{EndReply, EndTxn, end_txn};
 pub use entry::{
-    Client, EPOCH_LAST, Groups, Owed, OwedEntry, TIMEOUT_DEFAULT_MS, TopicIds, TopicPartitions,
-    TxnEntry, TxnState,
+    Client, EPOCH_LAST, Groups, PendingDecision, PendingWork, TIMEOUT_DEFAULT_MS, TopicIds,
+    TopicPartitions, TxnEntry, TxnState,
 };
 pub use error::TxnError;
 pub use init::{InitProducerId, InitReply, Session, init_producer_id};
 pub use server::{abort, complete, expire, is_expired, is_overdue, time_out};
-pub use shown::{Outline, Shown, merge, outline, producers, shown, undecided};
 pub use trace::{Trace, Traces, Written};
+pub use view::{Outline, TxnView, awaiting_marker, merge, outline, producers, view_of};
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    AfterPersist as Then, Destination as Home, PendingDecision as Owed, PendingWork as OwedEntry,
+    RequestedPartition as Named, TxnView as Shown, awaiting_marker as undecided,
+    dispatch_of as owed_by, view_of as shown,
+};
 
 /// How long a request may wait for the previous transaction to finish, in ms. Waiting is faster
 /// than returning an error, because clients back off for 20 to 100 ms before they retry.
@@ -144,7 +152,7 @@ pub struct Change {
 
 /// How to respond to a request once its change is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Then<R> {
+pub enum AfterPersist<R> {
     /// Respond immediately.
     Answer(R),
     /// Respond when the transaction is complete, or with the error after [`END_WAIT_MS`].
@@ -162,7 +170,7 @@ pub enum Decision<R> {
     /// Reject the request without changing the state.
     Refuse(TxnError),
     /// Make the change durable, then respond as specified.
-    Persist(Box<Change>, Then<R>),
+    Persist(Box<Change>, AfterPersist<R>),
     /// Evaluate the request again when the state changes, or fail after this many ms.
     Wait(u64, TxnError),
     /// Allocate a producer ID and evaluate the request again with it in [`Ctx::spare`].
@@ -171,7 +179,7 @@ pub enum Decision<R> {
 
 /// A topic partition named in a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
-pub struct Named {
+pub struct RequestedPartition {
     /// The topic name.
     pub topic: Arc<str>,
     /// The topic ID; `None` if the topic or partition does not exist.
@@ -201,7 +209,7 @@ fn persist<R>(
     fences: Vec<Fence>,
     cause: Cause,
     ctx: &Ctx,
-    then: Then<R>,
+    then: AfterPersist<R>,
 ) -> Decision<R> {
     next.last_update_ms = ctx.now_ms;
     let line = transition(from, &next, cause, ctx);
@@ -215,23 +223,23 @@ fn persist<R>(
 
 /// Whether `session` is the rotated producer ID that takes effect in Complete*. A client can hold
 /// it early if EndTxn responded and the coordinator crashed before it saved Complete*.
-fn is_next(entry: &TxnEntry, session: Session) -> bool {
+fn is_next_session(entry: &TxnEntry, session: Session) -> bool {
     entry.next_pid == Some(session.pid) && session.epoch.0 == 0
 }
 
-/// Checks a request's producer ID and epoch against the entry. `old` means that the request's API
-/// version has no `PRODUCER_FENCED (90)`.
+/// Checks a request's producer ID and epoch against the entry. `lacks_producer_fenced` means that
+/// the request's API version has no `PRODUCER_FENCED (90)`.
 fn check_session(
     entry: &TxnEntry,
     pid: ProducerId,
     epoch: ProducerEpoch,
-    old: bool,
+    lacks_producer_fenced: bool,
 ) -> Result<(), TxnError> {
     if entry.pid != pid {
         return Err(TxnError::InvalidProducerIdMapping);
     }
     if entry.epoch != epoch {
-        return Err(TxnError::ProducerFenced.of_old(old));
+        return Err(TxnError::ProducerFenced.downgrade_fenced(lacks_producer_fenced));
     }
     Ok(())
 }

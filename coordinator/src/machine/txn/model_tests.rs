@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use store_adapter::ids::BrokerId;
 
-use super::scene::{local, named};
+use super::fixtures::{local, requested};
 use super::*;
 use crate::volume::format::{Extra, TxnEntryFile};
 
@@ -30,7 +30,7 @@ impl Seeded {
 
 /// A client's view of its session and transaction, which may be stale.
 #[derive(Debug, Clone, Copy)]
-struct Believer {
+struct Producer {
     session: Session,
     open: bool,
 }
@@ -45,14 +45,14 @@ struct Run {
     now_ms: i64,
     next_pid: i64,
     version: i8,
-    believers: Vec<Believer>,
+    producers: Vec<Producer>,
     /// Every session issued so far. A new producer must never get one of these.
-    handed: BTreeSet<Session>,
+    issued: BTreeSet<Session>,
     highest: BTreeMap<ProducerId, ProducerEpoch>,
     /// The types of the markers written (`true` for COMMIT), by producer and transaction number.
     markers: BTreeMap<(ProducerId, u64), BTreeSet<bool>>,
     /// The outcomes that EndTxn acknowledged, by producer and transaction number.
-    told: BTreeMap<(ProducerId, u64), bool>,
+    acknowledged: BTreeMap<(ProducerId, u64), bool>,
     last_seq: BTreeMap<ProducerId, u64>,
     finished: u32,
     crashes: u32,
@@ -69,11 +69,11 @@ impl Run {
             now_ms: 0,
             next_pid: 1,
             version,
-            believers: Vec::new(),
-            handed: BTreeSet::new(),
+            producers: Vec::new(),
+            issued: BTreeSet::new(),
             highest: BTreeMap::new(),
             markers: BTreeMap::new(),
-            told: BTreeMap::new(),
+            acknowledged: BTreeMap::new(),
             last_seq: BTreeMap::new(),
             finished: 0,
             crashes: 0,
@@ -157,13 +157,16 @@ impl Run {
         let seq = self.last_seq.entry(next.pid).or_default();
         assert!(next.txn_seq >= *seq, "the number goes back: {next:?}");
         *seq = next.txn_seq;
-        if let Some(owed) = owed_by(next) {
+        if let Some(pending) = dispatch_of(next) {
             let before = self.memory.as_ref().unwrap();
-            let same = owed_by(before).is_none_or(|before| before == owed);
+            let same = dispatch_of(before).is_none_or(|before| before == pending);
             assert!(same, "decided twice: {before:?} {next:?}");
             if before.state == TxnState::Ongoing {
-                assert_eq!(before.partitions, owed.partitions, "partitions were lost");
-                assert_eq!(before.groups, owed.groups, "groups were lost");
+                assert_eq!(
+                    before.partitions, pending.partitions,
+                    "partitions were lost"
+                );
+                assert_eq!(before.groups, pending.groups, "groups were lost");
             }
         }
     }
@@ -173,19 +176,24 @@ impl Run {
         let Some(entry) = self.memory.clone() else {
             return;
         };
-        let Some(owed) = owed_by(&entry) else { return };
-        for _ in 0..=owed.partitions.len() {
+        let Some(pending) = dispatch_of(&entry) else {
+            return;
+        };
+        for _ in 0..=pending.partitions.len() {
             if self.random.one_in(10) {
                 self.crash();
                 return;
             }
-            let written = self.markers.entry((owed.pid, owed.txn_seq)).or_default();
-            written.insert(owed.commit);
+            let written = self
+                .markers
+                .entry((pending.pid, pending.txn_seq))
+                .or_default();
+            written.insert(pending.commit);
             assert_eq!(written.len(), 1, "two decisions: {entry:?}");
         }
-        let plan = if self.random.one_in(3) && !owed.partitions.is_empty() {
-            let there = |_: &str, _: Option<Uuid>, _: i32| Home::Broker(BrokerId(1));
-            plan(&owed, there, |_| Home::Here)
+        let plan = if self.random.one_in(3) && !pending.partitions.is_empty() {
+            let there = |_: &str, _: Option<Uuid>, _: i32| Destination::Broker(BrokerId(1));
+            plan(&pending, there, |_| Destination::Here)
         } else {
             local(&entry)
         };
@@ -202,23 +210,23 @@ impl Run {
         let Some(entry) = self.memory.clone() else {
             return;
         };
-        let Some(owed) = entry.owed.first() else {
+        let Some(pending) = entry.owed.first() else {
             return;
         };
         let done = EntryName {
             broker: BrokerId(1),
-            pid: owed.producer_id,
-            record_epoch: owed.record_epoch,
+            pid: pending.producer_id,
+            record_epoch: pending.record_epoch,
         };
-        let all = &owed.entries[&BrokerId(1)];
-        let wrong = confirm(&entry, &done, owed.txn_seq + 1, all);
+        let all = &pending.entries[&BrokerId(1)];
+        let wrong = confirm(&entry, &done, pending.txn_seq + 1, all);
         assert_eq!(wrong, None);
-        let change = confirm(&entry, &done, owed.txn_seq, all).unwrap();
+        let change = confirm(&entry, &done, pending.txn_seq, all).unwrap();
         self.write(&change);
     }
 
     /// Evaluates a request until it has a response. Returns `None` if a crash loses the response.
-    fn ask<R: Clone>(
+    fn request<R: Clone>(
         &mut self,
         decide: impl Fn(Option<&TxnEntry>, &Ctx) -> Decision<R>,
     ) -> Option<Result<R, TxnError>> {
@@ -229,9 +237,9 @@ impl Run {
                 Decision::Answer(reply) => return Some(Ok(reply)),
                 Decision::Refuse(error) => return Some(Err(error)),
                 Decision::NeedsId => spare = true,
-                Decision::Wait(_, late) => {
+                Decision::Wait(_, timeout_error) => {
                     if self.random.one_in(2) {
-                        return Some(Err(late));
+                        return Some(Err(timeout_error));
                     }
                     self.finish();
                     self.confirm();
@@ -241,13 +249,17 @@ impl Run {
                         return None;
                     }
                     match then {
-                        Then::Answer(reply) => return Some(Ok(reply)),
-                        Then::Finish(reply, late) => {
+                        AfterPersist::Answer(reply) => return Some(Ok(reply)),
+                        AfterPersist::Finish(reply, timeout_error) => {
                             self.finish();
-                            let prepared = self.memory.as_ref().and_then(owed_by).is_some();
-                            return Some(if prepared { Err(late) } else { Ok(reply) });
+                            let prepared = self.memory.as_ref().and_then(dispatch_of).is_some();
+                            return Some(if prepared {
+                                Err(timeout_error)
+                            } else {
+                                Ok(reply)
+                            });
                         }
-                        Then::AskAgain(_) => self.finish(),
+                        AfterPersist::AskAgain(_) => self.finish(),
                     }
                 }
             }
@@ -263,7 +275,7 @@ impl Run {
             claimed,
             client: None,
         };
-        let reply = self.ask(|entry, ctx| init_producer_id(entry, &request, ctx));
+        let reply = self.request(|entry, ctx| init_producer_id(entry, &request, ctx));
         reply?.ok()
     }
 
@@ -277,35 +289,35 @@ impl Run {
         );
         if claimed.pid.0 < 0 {
             assert!(
-                self.handed.insert(session),
+                self.issued.insert(session),
                 "{session:?} was given to another session"
             );
         } else {
-            self.handed.insert(session);
+            self.issued.insert(session);
         }
-        self.believers.push(Believer {
+        self.producers.push(Producer {
             session,
             open: false,
         });
-        if self.believers.len() > 4 {
-            self.believers.remove(0);
+        if self.producers.len() > 4 {
+            self.producers.remove(0);
         }
     }
 
-    fn add(&mut self, who: usize) {
-        let believer = self.believers[who];
+    fn add(&mut self, index: usize) {
+        let producer = self.producers[index];
         let partition = i32::try_from(self.random.next(3)).unwrap();
         let class = match self.version {
             2 => AddClass::Implicit,
             _ => AddClass::Client(3),
         };
-        let asked = [named("A", partition)];
-        let at = believer.session;
+        let to_add = [requested("A", partition)];
+        let at = producer.session;
         let reply = if self.random.one_in(3) {
             let group: Arc<str> = "g".into();
-            self.ask(|entry, ctx| add_groups(entry, at, &group, class, None, ctx))
+            self.request(|entry, ctx| add_groups(entry, at, &group, class, None, ctx))
         } else {
-            self.ask(|entry, ctx| add_partitions(entry, at, &asked, class, None, ctx))
+            self.request(|entry, ctx| add_partitions(entry, at, &to_add, class, None, ctx))
         };
         // Check after the request, because a prepared transaction may complete while it waits.
         let current = self.is_current(at);
@@ -317,8 +329,8 @@ impl Run {
                     (entry.state, added),
                     (TxnState::Ongoing, Added::InTxn(entry.txn_seq))
                 );
-                self.believers[who].open = true;
-                let seen = verify_partitions(Some(entry), at, &[named("A", 9)]);
+                self.producers[index].open = true;
+                let seen = verify_partitions(Some(entry), at, &[requested("A", 9)]);
                 assert!(matches!(seen, Decision::Answer(seen) if seen.missing.len() == 1));
             }
             Some(Err(error)) => {
@@ -337,11 +349,11 @@ impl Run {
         entry.is_some_and(|entry| (entry.pid, entry.epoch) == (session.pid, session.epoch))
     }
 
-    fn end(&mut self, who: usize) {
-        let believer = self.believers[who];
+    fn end(&mut self, index: usize) {
+        let producer = self.producers[index];
         let request = EndTxn {
             version: if self.version == 2 { 5 } else { 3 },
-            session: believer.session,
+            session: producer.session,
             commit: self.random.one_in(2),
             client: None,
         };
@@ -350,35 +362,39 @@ impl Run {
             .memory
             .as_ref()
             .is_some_and(|entry| entry.state == TxnState::Ongoing);
-        let reply = self.ask(|entry, ctx| end_txn(entry, &request, ctx));
+        let reply = self.request(|entry, ctx| end_txn(entry, &request, ctx));
         let Some(Ok(reply)) = reply else { return };
         if let Some(key) = before.filter(|_| begun) {
-            let told = *self.told.entry(key).or_insert(request.commit);
-            assert_eq!(told, request.commit, "two outcomes: {key:?}");
+            let acknowledged = *self.acknowledged.entry(key).or_insert(request.commit);
+            assert_eq!(acknowledged, request.commit, "two outcomes: {key:?}");
             let written = &self.markers[&key];
-            assert_eq!(*written, BTreeSet::from([told]), "acknowledged too early");
+            assert_eq!(
+                *written,
+                BTreeSet::from([acknowledged]),
+                "acknowledged too early"
+            );
         }
         if let Some(next) = reply {
             assert!(next.epoch.0 <= EPOCH_LAST, "{next:?} has a fence epoch");
-            self.handed.insert(next);
-            self.believers[who].session = next;
+            self.issued.insert(next);
+            self.producers[index].session = next;
         }
-        self.believers[who].open = false;
+        self.producers[index].open = false;
     }
 
     fn step(&mut self) {
         self.now_ms += 1;
-        let who = usize::try_from(self.random.next(4)).unwrap();
-        let who = who.min(self.believers.len().saturating_sub(1));
+        let index = usize::try_from(self.random.next(4)).unwrap();
+        let index = index.min(self.producers.len().saturating_sub(1));
         let none = Session {
             pid: ProducerId(-1),
             epoch: ProducerEpoch(-1),
         };
         match self.random.next(20) {
             0 => self.init(none),
-            1 if !self.believers.is_empty() => self.init(self.believers[who].session),
-            2..=8 if !self.believers.is_empty() => self.add(who),
-            9..=14 if !self.believers.is_empty() => self.end(who),
+            1 if !self.producers.is_empty() => self.init(self.producers[index].session),
+            2..=8 if !self.producers.is_empty() => self.add(index),
+            9..=14 if !self.producers.is_empty() => self.end(index),
             15 => self.finish(),
             16 => self.confirm(),
             17 => {
@@ -405,14 +421,14 @@ impl Run {
     }
 
     fn reap(&mut self) {
-        self.ask(|entry, ctx| match entry {
+        self.request(|entry, ctx| match entry {
             Some(entry) => time_out(entry, ctx),
             None => Decision::Answer(false),
         });
     }
 
     /// Without new requests, every transaction must time out or complete.
-    fn settle(&mut self) {
+    fn drain(&mut self) {
         for _ in 0..200 {
             self.finish();
             self.confirm();
@@ -420,34 +436,40 @@ impl Run {
             self.reap();
         }
         let Some(entry) = &self.memory else { return };
-        assert!(!entry.is_gated() && owed_by(entry).is_none(), "{entry:?}");
+        assert!(
+            !entry.is_gated() && dispatch_of(entry).is_none(),
+            "{entry:?}"
+        );
         assert_ne!(entry.state, TxnState::Ongoing);
     }
 }
 
 #[test]
-fn random_lives_keep_every_promise() {
+fn invariants_hold_under_random_requests_and_crashes() {
     let one = std::env::var("TXN_SEED")
         .ok()
         .map(|seed| seed.parse().unwrap());
     let seeds = one.map_or(0..1_500, |seed: u64| seed..seed + 1);
-    let (mut finished, mut crashes, mut told) = (0, 0, 0);
+    let (mut finished, mut crashes, mut acknowledged) = (0, 0, 0);
     for seed in seeds {
         let run = std::panic::catch_unwind(|| {
             let mut run = Run::new(seed);
             for _ in 0..250 {
                 run.step();
             }
-            run.settle();
-            (run.finished, run.crashes, run.told.len())
+            run.drain();
+            (run.finished, run.crashes, run.acknowledged.len())
         });
         let Ok(counts) = run else {
             panic!("seed {seed} violates an invariant; rerun with TXN_SEED={seed}");
         };
         finished += counts.0;
         crashes += counts.1;
-        told += counts.2;
+        acknowledged += counts.2;
     }
-    let many = finished > 5_000 && crashes > 5_000 && told > 2_000;
-    assert!(one.is_some() || many, "only {finished}, {crashes}, {told}");
+    let many = finished > 5_000 && crashes > 5_000 && acknowledged > 2_000;
+    assert!(
+        one.is_some() || many,
+        "only {finished}, {crashes}, {acknowledged}"
+    );
 }

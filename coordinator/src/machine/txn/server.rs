@@ -3,10 +3,10 @@
 use store_adapter::ids::ProducerEpoch;
 
 use super::dispatch::Plan;
-use super::end::{Doing, abort_open};
+use super::end::{AbortOrigin, abort_open};
 use super::{
-    Cause, Change, Ctx, Decision, Session, Then, TxnEntry, TxnError, TxnState, check_session,
-    dispatch, persist, transition,
+    AfterPersist, Cause, Change, Ctx, Decision, Session, TxnEntry, TxnError, TxnState,
+    check_session, dispatch, persist, transition,
 };
 
 /// Moves a decided transaction to Complete*. Call it once every marker and offset decision in
@@ -14,7 +14,7 @@ use super::{
 /// [`TxnEntry::owed`]. Returns `None` outside Prepare*, or if a partition or group has no known
 /// owner.
 pub fn complete(entry: &TxnEntry, plan: &Plan, ctx: &Ctx) -> Option<Change> {
-    let decided = dispatch::owed_by(entry)?;
+    let decided = dispatch::dispatch_of(entry)?;
     if !plan.homeless.is_empty() {
         return None;
     }
@@ -54,12 +54,12 @@ pub fn time_out(entry: &TxnEntry, ctx: &Ctx) -> Decision<bool> {
     if !is_overdue(entry, ctx.now_ms) {
         return Decision::Answer(false);
     }
-    let doing = Doing {
+    let origin = AbortOrigin {
         cause: Cause::Reaper,
         client: entry.client.as_ref(),
     };
-    let then = Then::Finish(true, TxnError::CoordinatorNotAvailable);
-    abort_open(entry, doing, ctx, then)
+    let then = AfterPersist::Finish(true, TxnError::CoordinatorNotAvailable);
+    abort_open(entry, origin, ctx, then)
 }
 
 /// Aborts an open transaction for an administrator and fences its producer, as a timeout would.
@@ -90,12 +90,12 @@ pub fn abort(
     if entry.state != TxnState::Ongoing || another {
         return Decision::Refuse(TxnError::InvalidTxnState);
     }
-    let doing = Doing {
+    let origin = AbortOrigin {
         cause: Cause::Admin,
         client: entry.client.as_ref(),
     };
-    let then = Then::Finish((), TxnError::CoordinatorNotAvailable);
-    abort_open(entry, doing, ctx, then)
+    let then = AfterPersist::Finish((), TxnError::CoordinatorNotAvailable);
+    abort_open(entry, origin, ctx, then)
 }
 
 /// Whether a transactional ID has been idle for `expiration_ms`, with nothing open or pending.
@@ -111,7 +111,7 @@ pub fn expire(entry: &TxnEntry, expiration_ms: i64, ctx: &Ctx) -> Decision<()> {
     if !is_expired(entry, ctx.now_ms, expiration_ms) {
         return Decision::Answer(());
     }
-    let then = Then::Answer(());
+    let then = AfterPersist::Answer(());
     match persist(
         entry.state,
         entry.clone(),

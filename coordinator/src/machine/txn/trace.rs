@@ -23,7 +23,7 @@ pub struct Trace {
 }
 
 #[derive(Debug, Default)]
-struct OfProducer {
+struct ProducerTraces {
     open: Option<Written>,
     /// The last transaction that ended, with its sequence number.
     ended: Option<(u64, Trace)>,
@@ -32,10 +32,10 @@ struct OfProducer {
 /// The open and the last ended transaction of each producer.
 #[derive(Debug, Default)]
 #[non_exhaustive]
-pub struct Traces(BTreeMap<ProducerId, OfProducer>);
+pub struct Traces(BTreeMap<ProducerId, ProducerTraces>);
 
 impl Traces {
-    fn of(&mut self, pid: ProducerId) -> &mut OfProducer {
+    fn of(&mut self, pid: ProducerId) -> &mut ProducerTraces {
         if self.0.len() >= PRODUCERS_MAX && !self.0.contains_key(&pid) {
             self.0.pop_first();
         }

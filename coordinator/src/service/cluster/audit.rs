@@ -9,17 +9,17 @@ use std::sync::Arc;
 use store_adapter::ids::{BrokerId, LogId, ShardId};
 use store_adapter::local::{Host, LocalIdentity};
 use store_adapter::runtime::Env;
-use store_adapter::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
+use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 use store_adapter::volume::{Overlay, Volume, VolumeError};
 
 use super::inspect::SharedFiles;
-use super::{ClusterNode, Damage, Levels, NodeConfig, StartError};
+use super::{ClusterNode, CorruptFile, Levels, NodeConfig, StartError};
 use crate::service::fences::{FenceFileError, FenceFiles};
 use crate::service::groups::{FoundGroup, GroupFileError, GroupFiles};
 use crate::service::marker_queue::QueueFiles;
 use crate::service::producer_ids::{BlockFile, BlockFileError};
 use crate::service::txns::{SlotFileError, SlotFiles};
-use crate::volume::layout::{self, Place};
+use crate::volume::layout::{self, StateFile};
 
 /// Maximum size of a shard's non-journal file, in bytes.
 const SHARD_FILE_MAX: u64 = 64 << 20;
@@ -39,7 +39,7 @@ pub enum AuditError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Audit {
     /// The corrupt files.
-    pub damage: Vec<Damage>,
+    pub damage: Vec<CorruptFile>,
     /// Errors that prevented some files from being checked.
     pub errors: Vec<AuditError>,
 }
@@ -65,7 +65,7 @@ impl LocalIdentity for AnyCluster {
 /// this only in an I/O task.
 pub async fn audit(env: &Env, volume: &Arc<dyn Volume>, host: Arc<dyn Host>) -> Audit {
     let mut errors = Vec::new();
-    let over: Arc<dyn Volume> = Arc::new(Overlay::new(Arc::clone(volume)));
+    let overlay: Arc<dyn Volume> = Arc::new(Overlay::new(Arc::clone(volume)));
     let broker = match lowest_broker(volume).await {
         Ok(broker) => broker,
         Err(error) => {
@@ -73,7 +73,7 @@ pub async fn audit(env: &Env, volume: &Arc<dyn Volume>, host: Arc<dyn Host>) -> 
             BrokerId(0)
         }
     };
-    let started = start(env, (&over, host), broker, None).await;
+    let started = start(env, (&overlay, host), broker, None).await;
     let node = match started {
         Ok(node) => node,
         Err(error) => {
@@ -85,13 +85,13 @@ pub async fn audit(env: &Env, volume: &Arc<dyn Volume>, host: Arc<dyn Host>) -> 
         }
     };
     let reader = Reader {
-        owned: OwnedFiles::new(over, Arc::clone(&env.random)),
+        owned: OwnedFiles::new(overlay, Arc::clone(&env.random)),
         node: &node,
         errors: &mut errors,
     };
     reader.read().await;
     Audit {
-        damage: node.damage(),
+        damage: node.corrupt_files(),
         errors,
     }
 }
@@ -122,9 +122,9 @@ pub(super) async fn lowest_broker(volume: &Arc<dyn Volume>) -> Result<BrokerId, 
         Err(VolumeError::NotFound { .. }) => Vec::new(),
         names => names?,
     };
-    let places = names.iter().map(|entry| dir.join(&entry.name));
-    let ids = places.filter_map(|path| match Place::parse(&path) {
-        Some(Place::Broker(id)) => Some(id),
+    let paths = names.iter().map(|entry| dir.join(&entry.name));
+    let ids = paths.filter_map(|path| match StateFile::parse(&path) {
+        Some(StateFile::Broker(id)) => Some(id),
         _ => None,
     });
     Ok(ids.min().unwrap_or(BrokerId(0)))
@@ -146,14 +146,14 @@ impl Reader<'_> {
         self.shared().await;
     }
 
-    fn unread(&mut self, error: &dyn std::fmt::Display) {
+    fn record_read_error(&mut self, error: &dyn std::fmt::Display) {
         self.errors.push(AuditError::Unread(error.to_string()));
     }
 
     /// Checks the files in each shard's directory that are recorded as written.
     async fn shards(&mut self) {
         for (shard, epoch) in self.node.shards() {
-            let owner = PresentOwner {
+            let owner = CurrentOwner {
                 epoch,
                 broker: self.node.broker(),
                 instance: self.node.instance(),
@@ -164,7 +164,7 @@ impl Reader<'_> {
                 Err(error) => Err(error),
             };
             if let Err(error) = outcome {
-                self.unread(&error);
+                self.record_read_error(&error);
             }
         }
     }
@@ -194,7 +194,7 @@ impl Reader<'_> {
                 let topic = topic.id;
                 let log = LogId { topic, partition };
                 if let Err(error) = self.node.read_partition(log).await {
-                    self.unread(&error);
+                    self.record_read_error(&error);
                 }
             }
         }
@@ -206,7 +206,7 @@ impl Reader<'_> {
             // `claim` has already reported any corruption.
             match files.claim(slot, epoch).await {
                 Ok(_) | Err(SlotFileError::Damaged(_)) => {}
-                Err(error) => self.unread(&error),
+                Err(error) => self.record_read_error(&error),
             }
         }
     }
@@ -219,12 +219,12 @@ impl Reader<'_> {
         for (slot, epoch) in self.node.group_slots() {
             match files.claim(slot, epoch).await {
                 Ok(written) => found.extend(written),
-                Err(error) => self.unread(&error),
+                Err(error) => self.record_read_error(&error),
             }
         }
         match files.list().await {
             Ok(listed) => found.extend(listed),
-            Err(error) => self.unread(&error),
+            Err(error) => self.record_read_error(&error),
         }
         found.sort();
         found.dedup();
@@ -241,7 +241,7 @@ impl Reader<'_> {
             };
             match read {
                 Ok(()) | Err(GroupFileError::Damaged(_)) => {}
-                Err(error) => self.unread(&error),
+                Err(error) => self.record_read_error(&error),
             }
         }
     }
@@ -249,31 +249,31 @@ impl Reader<'_> {
     /// Checks the marker queues, security files, producer fences and producer ID blocks.
     async fn shared(&mut self) {
         if let Err(error) = self.node.queue_files().all().await {
-            self.unread(&error);
+            self.record_read_error(&error);
         }
         if let Err(error) = self.node.follow_security().await {
-            self.unread(&error);
+            self.record_read_error(&error);
         }
         let fences = self.node.fence_files();
         match fences.own().await {
             Ok(_) | Err(FenceFileError::Damaged(_)) => {}
-            Err(error) => self.unread(&error),
+            Err(error) => self.record_read_error(&error),
         }
         drop(fences.others().await);
         match self.node.block_file().read().await {
             Ok(_) | Err(BlockFileError::Damaged(_)) => {}
-            Err(error) => self.unread(&error),
+            Err(error) => self.record_read_error(&error),
         }
         match SharedFiles(self.node.volume()).id_blocks().await {
             Ok(blocks) => {
                 for block in blocks.iter().filter(|one| one.broker != self.node.broker()) {
                     if let Err(why) = &block.content {
-                        let path = Place::ProducerIds(block.broker).path();
+                        let path = StateFile::ProducerIds(block.broker).path();
                         self.node.report_damage(path.as_str(), why).await;
                     }
                 }
             }
-            Err(error) => self.unread(&error),
+            Err(error) => self.record_read_error(&error),
         }
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn place(
         moves.next()?;
         best_move(owners, &weight, &loads)
     }) {
-        let Some((to, _)) = lightest(&loads, weight(area)) else {
+        let Some((to, _)) = least_loaded(&loads, weight(area)) else {
             return;
         };
         if let Some(load) = owners[area].and_then(|from| loads.get_mut(&from)) {
@@ -46,7 +46,7 @@ pub(super) fn place(
 }
 
 /// The broker that should get an area of this weight.
-fn lightest(loads: &BTreeMap<BrokerId, Load>, weight: usize) -> Option<(BrokerId, Load)> {
+fn least_loaded(loads: &BTreeMap<BrokerId, Load>, weight: usize) -> Option<(BrokerId, Load)> {
     let loads = loads.iter().map(|(id, load)| (*id, *load));
     loads.min_by_key(|(_, (partitions, areas))| (if weight > 0 { *partitions } else { 0 }, *areas))
 }
@@ -60,7 +60,7 @@ fn best_move(
 ) -> Option<usize> {
     let gain = |area: usize| {
         let weight = weight(area);
-        let (from, (_, to)) = (loads.get(&owners[area]?)?, lightest(loads, weight)?);
+        let (from, (_, to)) = (loads.get(&owners[area]?)?, least_loaded(loads, weight)?);
         if weight == 0 {
             return (from.1 > to.1 + 1).then(|| (0, from.1 - to.1));
         }
@@ -83,17 +83,17 @@ pub(super) fn spread(
     type Share = (usize, usize, Vec<(usize, ShardId)>);
     let mut brokers: BTreeMap<BrokerId, Share> = BTreeMap::new();
     for ((shard, owner), weight) in (0..).map(ShardId).zip(owners).zip(weights) {
-        let (of_topic, all, own) = brokers.entry(*owner).or_default();
-        *of_topic += shards.iter().filter(|used| **used == shard).count();
+        let (topic_partitions, all, own) = brokers.entry(*owner).or_default();
+        *topic_partitions += shards.iter().filter(|used| **used == shard).count();
         *all += weight;
         own.push((*weight, shard));
     }
     for _ in shards.len()..usize::try_from(total).unwrap_or(0) {
         let next = brokers.values_mut().min_by_key(|next| (next.0, next.1));
-        let Some((of_topic, all, own)) = next else {
+        let Some((topic_partitions, all, own)) = next else {
             return;
         };
-        (*of_topic, *all) = (*of_topic + 1, *all + 1);
+        (*topic_partitions, *all) = (*topic_partitions + 1, *all + 1);
         if let Some((weight, shard)) = own.iter_mut().min() {
             *weight += 1;
             shards.push(*shard);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_areas_of_a_dead_broker_move() {
+    fn only_areas_of_dead_broker_move() {
         let before = [0, 1, 2, 0, 1, 2];
         assert_eq!(placed(&before, &[], &[0, 2], 0), [0, 0, 2, 0, 2, 2]);
         assert_eq!(
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_broker_gets_its_share_and_no_more_moves() {
+    fn new_broker_gets_even_share_with_minimal_moves() {
         let before: Vec<i32> = (0..50).map(|slot| slot % 2).collect();
         let after = placed(&before, &[], &[0, 1, 2], usize::MAX);
         let moved = before.iter().zip(&after).filter(|(old, new)| old != new);
@@ -149,7 +149,7 @@ mod tests {
         })]
 
         #[test]
-        fn balancing_ends(areas in prop::collection::vec((0..4_i32, 0..20_usize), 1..16)) {
+        fn balancing_converges(areas in prop::collection::vec((0..4_i32, 0..20_usize), 1..16)) {
             let (owners, weights): (Vec<_>, Vec<_>) = areas.into_iter().unzip();
             let settled = placed(&owners, &weights, &[0, 1, 2], 100);
             prop_assert!(!settled.contains(&3));

@@ -19,23 +19,23 @@ use store_adapter::volume::owned::{Area, Claim, OwnedFiles};
 use store_adapter::volume::{Volume, VolumeError, VolumePath};
 use tokio::sync::{mpsc, watch};
 
-use super::damage::DamageLog;
+use super::corruption::CorruptionLog;
 use super::error::StartError;
 use super::files::Files;
 use super::membership::{Membership, Roster};
 use super::node::Node;
-use super::standing::Standing;
-use super::watcher::{HEARTBEAT, Order, Shared, Watcher};
+use super::node_state::NodeState;
+use super::watcher::{HEARTBEAT_INTERVAL, Shared, Watcher, WatcherCommand};
 use super::{ClusterView, NodeConfig, features, registration};
 use crate::volume::format::{
     self, CLUSTER_VERSION, ClusterFile, Extra, Format, GROUP_SLOTS, Health, SHARED_VERSION,
     TXN_SLOTS,
 };
-use crate::volume::layout::{self, Place};
+use crate::volume::layout::{self, StateFile};
 
 /// The dependencies and settings that startup needs.
 #[derive(Debug)]
-pub(super) struct Ports {
+pub(super) struct NodeContext {
     pub(super) env: Env,
     pub(super) volume: Arc<dyn Volume>,
     pub(super) host: Arc<dyn Host>,
@@ -46,7 +46,7 @@ pub(super) struct Ports {
     pub(super) membership: Option<Membership>,
 }
 
-impl Ports {
+impl NodeContext {
     /// The membership settings; `None` if this broker cannot share the volume.
     pub(super) fn sharing(&self) -> Option<&Membership> {
         let can_share = |own: &&Membership| own.exclusive.is_none() && !self.config.assigned;
@@ -55,7 +55,7 @@ impl Ports {
 
     pub(super) fn heartbeat_interval(&self) -> Duration {
         let membership = self.membership.as_ref();
-        membership.map_or(HEARTBEAT, |own| own.heartbeat_interval)
+        membership.map_or(HEARTBEAT_INTERVAL, |own| own.heartbeat_interval)
     }
 }
 
@@ -66,27 +66,30 @@ pub(super) struct Booted {
     /// The claim of the broker's own area; its epoch is the instance number.
     pub(super) claim: Arc<Claim>,
     pub(super) roster: watch::Receiver<Roster>,
-    pub(super) orders: mpsc::UnboundedSender<Order>,
+    pub(super) watcher_commands: mpsc::UnboundedSender<WatcherCommand>,
     pub(super) node: Node,
 }
 
 /// Starts a broker.
-pub(super) async fn boot(ports: Ports, damage: Arc<DamageLog>) -> Result<Booted, StartError> {
-    let (env, id) = (ports.env.clone(), ports.config.broker_id);
+pub(super) async fn boot(
+    context: NodeContext,
+    corruption_log: Arc<CorruptionLog>,
+) -> Result<Booted, StartError> {
+    let (env, id) = (context.env.clone(), context.config.broker_id);
     let files = Files {
-        volume: ports.volume.clone(),
+        volume: context.volume.clone(),
         clock: env.clock.clone(),
-        damage,
+        corruption_log,
         broker: id,
     };
-    let owned = OwnedFiles::new(ports.volume.clone(), env.random.clone());
+    let owned = OwnedFiles::new(context.volume.clone(), env.random.clone());
     // Check before any write, so that another cluster's volume is left untouched.
-    let cluster_id = check_volume(&ports, &files).await?;
+    let cluster_id = check_volume(&context, &files).await?;
     make_dirs(&files, id).await?;
-    trial_rename(&files, id).await?;
-    let mut survey = registration::survey(&files, &ports).await?;
-    let running = survey.others.values().find(|other| other.seen);
-    if let (Some(other), Some(found), Some(wanted)) = (running, cluster_id, &ports.new_cluster_id)
+    check_rename(&files, id).await?;
+    let mut scan = registration::scan(&files, &context).await?;
+    let running = scan.others.values().find(|other| other.seen);
+    if let (Some(other), Some(found), Some(wanted)) = (running, cluster_id, &context.new_cluster_id)
         && found != *wanted
     {
         let why = format!("its cluster id is {found}, but this broker's cluster.id is {wanted}");
@@ -94,54 +97,57 @@ pub(super) async fn boot(ports: Ports, damage: Arc<DamageLog>) -> Result<Booted,
         return Err(StartError::CannotJoin { broker, why });
     }
     let claim = Arc::new(owned.claim_next(Area::Broker(id), id, None).await?);
-    let heartbeat = registration::register(&files, &claim, &ports, survey.counter).await?;
-    if ports.sharing().is_some() {
+    let heartbeat = registration::register(&files, &claim, &context, scan.counter).await?;
+    if context.sharing().is_some() {
         // Of two brokers that start together, at least one sees the other here.
         for (other, found) in registration::read_all(&files).await? {
             if other != id {
-                super::liveness::observe(&mut survey.others, other, found.ok(), Duration::ZERO);
+                super::liveness::observe(&mut scan.others, other, found.ok(), Duration::ZERO);
             }
         }
     }
     let shared = Shared {
-        standing: Arc::new(Standing::new(env.clock.clone())),
+        state: Arc::new(NodeState::new(env.clock.clone())),
         view: watch::Sender::new(Arc::new(ClusterView::unassigned(id))),
-        ports: Arc::new(ports),
+        context: Arc::new(context),
         files,
         owned,
     };
-    let watcher = Watcher::new(shared.clone(), heartbeat, survey.others);
-    let (roster, (orders, queue)) = (watcher.roster.subscribe(), mpsc::unbounded_channel());
+    let watcher = Watcher::new(shared.clone(), heartbeat, scan.others);
+    let (roster, (watcher_commands, queue)) =
+        (watcher.roster.subscribe(), mpsc::unbounded_channel());
     let is_gone = |member: &super::Member| member.id == id || member.health == Some(Health::Dead);
     let is_alone = roster.borrow().members.iter().all(is_gone);
-    shared.standing.set_leading(is_alone);
-    let watching = env
+    shared.state.set_controller(is_alone);
+    let watcher_task = env
         .runtime
         .spawn_io("heartbeat", Box::pin(watcher.run(queue)));
     let mut node = Node::new(
         shared.clone(),
         claim.clone(),
         roster.clone(),
-        orders.clone(),
+        watcher_commands.clone(),
     );
-    if let Err(error) = enter(&shared, &mut node, &claim, is_alone).await {
+    if let Err(error) = lead_or_join(&shared, &mut node, &claim, is_alone).await {
         // Mark the registration stopped, so the next startup does not see a running broker.
         let (reply, _stopped) = tokio::sync::oneshot::channel();
-        orders.send(Order::Stop(reply)).unwrap_or_default();
-        watching.await;
+        watcher_commands
+            .send(WatcherCommand::Stop(reply))
+            .unwrap_or_default();
+        watcher_task.await;
         return Err(error);
     }
     Ok(Booted {
         shared,
         claim,
         roster,
-        orders,
+        watcher_commands,
         node,
     })
 }
 
 /// Becomes the controller if no other broker runs, and otherwise joins.
-async fn enter(
+async fn lead_or_join(
     shared: &Shared,
     node: &mut Node,
     claim: &Claim,
@@ -150,25 +156,25 @@ async fn enter(
     if is_alone {
         let own = claim.owner();
         let claiming = (shared.owned).claim_next(Area::Controller, own.broker, Some(own.instance));
-        match async { node.lead(claiming.await?).await }.await {
-            Err(StartError::TakenOver) if shared.ports.sharing().is_some() => {
-                shared.standing.set_leading(false);
+        match async { node.become_controller(claiming.await?).await }.await {
+            Err(StartError::TakenOver) if shared.context.sharing().is_some() => {
+                shared.state.set_controller(false);
             }
-            led => return led,
+            result => return result,
         }
     }
     tracing::info!("joining the other brokers on the volume");
     node.join().await?;
     let cluster_id = shared.view.borrow().cluster_id.clone();
-    remember(&shared.ports, &cluster_id)
+    record_cluster_id(&shared.context, &cluster_id)
 }
 
 /// Checks that this broker may use the volume, and returns the id of its cluster, if it has one.
-async fn check_volume(ports: &Ports, files: &Files) -> Result<Option<String>, StartError> {
-    let remembered = remembered(ports)?;
+async fn check_volume(context: &NodeContext, files: &Files) -> Result<Option<String>, StartError> {
+    let remembered = read_local_cluster_id(context)?;
     let cluster = match peek_cluster(files).await? {
         Some(cluster) => cluster,
-        None => match check_new(files, remembered.as_deref(), Listing::AsIs).await {
+        None => match check_volume_is_new(files, remembered.as_deref(), Listing::Cached).await {
             Ok(()) => return Ok(None),
             // Another broker may have created the cluster meanwhile.
             Err(error) => peek_cluster(files).await?.ok_or(error)?,
@@ -178,8 +184,8 @@ async fn check_volume(ports: &Ports, files: &Files) -> Result<Option<String>, St
     Ok(Some(cluster.cluster_id))
 }
 
-fn remembered(ports: &Ports) -> Result<Option<String>, StartError> {
-    ports
+fn read_local_cluster_id(context: &NodeContext) -> Result<Option<String>, StartError> {
+    context
         .identity
         .read()
         .map_err(|error| identity_error(&error))
@@ -187,19 +193,19 @@ fn remembered(ports: &Ports) -> Result<Option<String>, StartError> {
 
 /// Records the cluster ID in the index directory. Brokers that share the directory may do so
 /// concurrently.
-fn remember(ports: &Ports, cluster_id: &str) -> Result<(), StartError> {
-    if remembered(ports)?.is_none()
-        && let Err(error) = ports.identity.write(cluster_id)
-        && remembered(ports)?.is_none()
+fn record_cluster_id(context: &NodeContext, cluster_id: &str) -> Result<(), StartError> {
+    if read_local_cluster_id(context)?.is_none()
+        && let Err(error) = context.identity.write(cluster_id)
+        && read_local_cluster_id(context)?.is_none()
     {
         return Err(identity_error(&error));
     }
-    same_cluster(cluster_id, remembered(ports)?.as_deref())
+    check_same_cluster(cluster_id, read_local_cluster_id(context)?.as_deref())
 }
 
 /// Reads `cluster.json` without a claim.
 async fn peek_cluster(files: &Files) -> Result<Option<ClusterFile>, StartError> {
-    let path = Place::Cluster.path();
+    let path = StateFile::Cluster.path();
     let bytes = match files.volume.read(&path, ClusterFile::LEN_MAX).await {
         Ok(bytes) => bytes,
         Err(VolumeError::NotFound { .. }) => return Ok(None),
@@ -208,7 +214,7 @@ async fn peek_cluster(files: &Files) -> Result<Option<ClusterFile>, StartError> 
     match format::decode(&bytes) {
         Ok(cluster) => Ok(Some(cluster)),
         Err(error) => Err(files
-            .damaged(&path, error.to_string(), Some(bytes))
+            .report_corrupt(&path, error.to_string(), Some(bytes))
             .await
             .into()),
     }
@@ -219,10 +225,10 @@ fn check_cluster(cluster: &ClusterFile, remembered: Option<&str>) -> Result<(), 
         let found = cluster.version;
         return Err(StartError::UnsupportedVersion { found });
     }
-    same_cluster(&cluster.cluster_id, remembered)
+    check_same_cluster(&cluster.cluster_id, remembered)
 }
 
-fn same_cluster(found: &str, remembered: Option<&str>) -> Result<(), StartError> {
+fn check_same_cluster(found: &str, remembered: Option<&str>) -> Result<(), StartError> {
     match remembered {
         Some(remembered) if remembered != found => Err(StartError::OtherCluster {
             remembered: remembered.to_owned(),
@@ -236,14 +242,14 @@ fn same_cluster(found: &str, remembered: Option<&str>) -> Result<(), StartError>
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Listing {
     /// Writes nothing, but may be stale.
-    AsIs,
+    Cached,
     /// Creates a probe file first, so that the listing is not served from a cache.
     Fresh,
 }
 
 /// Checks that a volume without `cluster.json` may become a new cluster: the index directory
 /// records no cluster ID, and the volume holds only leftovers of an interrupted first startup.
-async fn check_new(
+async fn check_volume_is_new(
     files: &Files,
     remembered: Option<&str>,
     listing: Listing,
@@ -259,8 +265,8 @@ async fn check_new(
         (layout::cluster_dir(), &own_dirs[1..]),
     ] {
         let names = match listing {
-            Listing::Fresh => files.fresh_list(&dir).await,
-            Listing::AsIs => files.volume.list(&dir).await,
+            Listing::Fresh => files.list_uncached(&dir).await,
+            Listing::Cached => files.volume.list(&dir).await,
         };
         let names = match names {
             Err(VolumeError::NotFound { .. }) => Vec::new(),
@@ -277,8 +283,8 @@ async fn check_new(
                 continue;
             }
             // The state directories stay empty until the first startup has finished.
-            let made = layout::STATE_DIRS.contains(&name.as_str());
-            if !made || !is_empty(files, &dir.join(&name)).await? {
+            let is_state_dir = layout::STATE_DIRS.contains(&name.as_str());
+            if !is_state_dir || !is_empty(files, &dir.join(&name)).await? {
                 let name = dir.join(&name).to_string();
                 return Err(StartError::NotEmpty { name });
             }
@@ -302,7 +308,7 @@ async fn is_empty(files: &Files, dir: &VolumePath) -> Result<bool, VolumeError> 
 async fn make_dirs(files: &Files, broker: BrokerId) -> Result<(), StartError> {
     let volume = &files.volume;
     volume.create_dir_all(&layout::owners_dir()).await?;
-    for place in [Place::Broker(broker), Place::ProducerIds(broker)] {
+    for place in [StateFile::Broker(broker), StateFile::ProducerIds(broker)] {
         volume.create_dir_all(&place.path().parent()).await?;
     }
     volume.create_dir_all(&layout::deleted_dir()).await?;
@@ -311,7 +317,7 @@ async fn make_dirs(files: &Files, broker: BrokerId) -> Result<(), StartError> {
 }
 
 /// Verifies that a file can be renamed from the cluster directory into the data directory.
-async fn trial_rename(files: &Files, broker: BrokerId) -> Result<(), StartError> {
+async fn check_rename(files: &Files, broker: BrokerId) -> Result<(), StartError> {
     let (from, to) = layout::trial_rename(broker);
     match files.volume.create_new(&from).await {
         // A file left by a crash can be reused.
@@ -319,53 +325,53 @@ async fn trial_rename(files: &Files, broker: BrokerId) -> Result<(), StartError>
         Err(error) => return Err(error.into()),
     }
     if let Err(error) = files.volume.rename(&from, &to).await {
-        files.remove_if_there(&from).await?;
+        files.remove_if_exists(&from).await?;
         return Err(match error {
             VolumeError::NoSpace { .. } => error.into(),
             error => StartError::NoRename(error),
         });
     }
-    files.remove_if_there(&to).await?;
+    files.remove_if_exists(&to).await?;
     Ok(())
 }
 
 /// Reads `cluster.json` under the controller's claim, or creates it on an empty volume. Then
 /// records the cluster ID in the index directory.
-pub(super) async fn settle_cluster(
-    ports: &Ports,
+pub(super) async fn load_or_create_cluster(
+    context: &NodeContext,
     files: &Files,
-    control: &Claim,
+    claim: &Claim,
 ) -> Result<ClusterFile, StartError> {
-    let remembered = remembered(ports)?;
+    let remembered = read_local_cluster_id(context)?;
     let remembered = remembered.as_deref();
-    let path = Place::Cluster.path();
-    let found: Option<ClusterFile> = files.read(control, &path).await?;
+    let path = StateFile::Cluster.path();
+    let found: Option<ClusterFile> = files.read(claim, &path).await?;
     let cluster = if let Some(cluster) = found {
         check_cluster(&cluster, remembered)?;
-        match features::completed(&cluster, &ports.config.features) {
+        match features::with_missing_levels(&cluster, &context.config.features) {
             Some(completed) => {
-                files.replace(control, &path, &completed).await?;
+                files.replace(claim, &path, &completed).await?;
                 completed
             }
             None => cluster,
         }
     } else {
-        check_new(files, remembered, Listing::Fresh).await?;
-        let wanted = ports.new_cluster_id.clone();
+        check_volume_is_new(files, remembered, Listing::Fresh).await?;
+        let wanted = context.new_cluster_id.clone();
         let cluster = ClusterFile {
             version: CLUSTER_VERSION,
-            cluster_id: wanted.unwrap_or_else(|| new_cluster_id(&ports.env)),
+            cluster_id: wanted.unwrap_or_else(|| new_cluster_id(&context.env)),
             txn_slots: TXN_SLOTS,
             group_slots: GROUP_SLOTS,
-            features: ports.config.features.clone(),
+            features: context.config.features.clone(),
             features_epoch: 0,
             broker_configs: BTreeMap::new(),
             extra: Extra::new(),
         };
-        files.replace(control, &path, &cluster).await?;
+        files.replace(claim, &path, &cluster).await?;
         cluster
     };
-    remember(ports, &cluster.cluster_id)?;
+    record_cluster_id(context, &cluster.cluster_id)?;
     Ok(cluster)
 }
 

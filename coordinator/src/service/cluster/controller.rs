@@ -16,18 +16,18 @@ use uuid::Uuid;
 
 use super::NewTopic;
 use super::balance;
-use super::boot::Ports;
+use super::boot::NodeContext;
 use super::error::{StartError, TopicError};
 use super::features::FinalizedFeatures;
 use super::files::Files;
-use super::files::topics::{Found, Known, TopicFiles};
+use super::files::topics::{KnownState, LoadedTopic, TopicFiles};
 use super::membership::{Member, Membership};
 use super::placement::{self, Inputs};
-use super::topic_limits::{check_configs, check_more, check_new};
+use super::topic_limits::{check_added_partitions, check_configs, check_new};
 use super::topic_name;
 use super::view::{Assignment, ClusterView, Topic, TopicIndex};
 use crate::volume::format::{AssignmentFile, ClusterFile, Health};
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 /// The controller's state.
 #[derive(Debug)]
@@ -47,17 +47,17 @@ pub(super) struct Controller {
     /// The next assignment includes one rebalancing step.
     pub(super) balancing: bool,
     /// The assignment is managed externally.
-    assigned: bool,
+    externally_assigned: bool,
     pub(super) cluster: ClusterFile,
     /// `cluster.json` must be read again before it is changed.
-    pub(super) cluster_unsettled: bool,
+    pub(super) cluster_uncertain: bool,
     epoch: u64,
     health: Health,
     /// The last assignment written. A write with an unknown outcome counts as written.
     pub(super) written: Option<AssignmentFile>,
     pub(super) topics: TopicIndex,
     /// Topics whose files must be reread before they can be changed.
-    unsettled: BTreeSet<String>,
+    uncertain: BTreeSet<String>,
     /// Whether the assignment on the volume is out of date.
     pub(super) dirty: bool,
 }
@@ -66,40 +66,40 @@ impl Controller {
     /// Loads the previous controller's state, completes its interrupted topic deletions, and writes
     /// this controller's first assignment.
     pub(super) async fn load(
-        ports: &Ports,
+        context: &NodeContext,
         files: &Files,
         claim: Claim,
         cluster: &ClusterFile,
         members: &[Member],
     ) -> Result<Self, StartError> {
-        let (env, config) = (&ports.env, &ports.config);
-        let path = Place::Assignment.path();
+        let (env, config) = (&context.env, &context.config);
+        let path = StateFile::Assignment.path();
         let written: Option<AssignmentFile> = files.read(&claim, &path).await?;
         // The claim number, unless an older volume has had more controllers than claims.
-        let above = written.as_ref().map_or(0, |old| old.controller_epoch) + 1;
+        let next_epoch = written.as_ref().map_or(0, |old| old.controller_epoch) + 1;
         let mut controller = Self {
             env: env.clone(),
             broker: config.broker_id,
             members: Vec::new(),
             changed_at: Duration::ZERO,
-            membership: ports.sharing().cloned(),
+            membership: context.sharing().cloned(),
             has_secret: false,
             is_balanced: false,
             balancing: false,
-            assigned: config.assigned && written.is_some(),
+            externally_assigned: config.assigned && written.is_some(),
             cluster: cluster.clone(),
-            cluster_unsettled: false,
-            epoch: claim.epoch().instance.max(above),
+            cluster_uncertain: false,
+            epoch: claim.epoch().instance.max(next_epoch),
             health: Health::Alive,
             written,
             topics: TopicIndex::default(),
-            unsettled: BTreeSet::new(),
+            uncertain: BTreeSet::new(),
             dirty: true,
             files: TopicFiles::new(files.clone(), claim),
         };
         controller.set_members(members);
         controller.load_topics().await?;
-        if controller.assigned {
+        if controller.externally_assigned {
             controller.dirty = false;
         } else {
             controller.write_assignment().await?;
@@ -114,39 +114,43 @@ impl Controller {
             self.topics.set_deleted(id);
         }
         for name in self.files.dirs.topics() {
-            self.settle(&name, true).await?;
+            self.reload_topic(&name, true).await?;
         }
         Ok(())
     }
 
     /// Rereads one topic's files and updates the in-memory state to match.
-    async fn settle(&mut self, name: &str, every_tombstone: bool) -> Result<(), OwnedError> {
-        let known = Known {
+    async fn reload_topic(
+        &mut self,
+        name: &str,
+        has_all_tombstones: bool,
+    ) -> Result<(), OwnedError> {
+        let known = KnownState {
             topics: &self.topics,
-            every_tombstone,
+            has_all_tombstones,
             assignment: self.written.as_ref(),
         };
         let found = self.files.load(name, &known).await?;
         if let Some(old) = self.topics.get(name).cloned() {
             self.topics.remove(&old);
         }
-        self.topics.set_damaged(name, false);
+        self.topics.set_corrupt(name, false);
         match found {
-            Found::Absent => {}
-            Found::Deleted(id) => self.topics.set_deleted(id),
-            Found::Damaged => self.topics.set_damaged(name, true),
-            Found::Topic(topic) => self.topics.insert(Arc::new(topic)),
+            LoadedTopic::Absent => {}
+            LoadedTopic::Deleted(id) => self.topics.set_deleted(id),
+            LoadedTopic::Corrupt => self.topics.set_corrupt(name, true),
+            LoadedTopic::Topic(topic) => self.topics.insert(Arc::new(topic)),
         }
-        self.unsettled.remove(name);
+        self.uncertain.remove(name);
         self.dirty = true;
         Ok(())
     }
 
     /// Rereads every file whose last write failed. Topics that cannot be read stay uncertain.
-    pub(super) async fn settle_all(&mut self) {
-        self.settle_cluster().await;
-        for name in self.unsettled.clone() {
-            if let Err(error) = self.settle(&name, false).await {
+    pub(super) async fn reload_uncertain(&mut self) {
+        self.reload_cluster_if_uncertain().await;
+        for name in self.uncertain.clone() {
+            if let Err(error) = self.reload_topic(&name, false).await {
                 tracing::debug!(
                     %error,
                     topic = name,
@@ -177,16 +181,16 @@ impl Controller {
                 Ok(topic)
             }
             Err(error) => {
-                self.unsettled.insert(new.name.clone());
+                self.uncertain.insert(new.name.clone());
                 Err(topic_error(error, &new.name))
             }
         }
     }
 
     fn check_new(&self, new: &NewTopic) -> Result<(), TopicError> {
-        self.may_change()?;
+        self.check_may_change()?;
         topic_name::validate(&new.name)?;
-        if self.unsettled.contains(&new.name) {
+        if self.uncertain.contains(&new.name) {
             let why = "the outcome of an earlier change is still unknown".to_owned();
             return Err(TopicError::Unavailable(why));
         }
@@ -195,8 +199,8 @@ impl Controller {
     }
 
     /// Rejects topic changes if the assignment is managed externally.
-    fn may_change(&self) -> Result<(), TopicError> {
-        if self.assigned {
+    fn check_may_change(&self) -> Result<(), TopicError> {
+        if self.externally_assigned {
             let why = "topics are managed by another controller".to_owned();
             return Err(TopicError::Unavailable(why));
         }
@@ -204,10 +208,10 @@ impl Controller {
     }
 
     /// Looks up a topic to change. Fails if the outcome of its last change is unknown.
-    fn settled(&self, id: Uuid) -> Result<Arc<Topic>, TopicError> {
-        self.may_change()?;
+    fn topic_to_change(&self, id: Uuid) -> Result<Arc<Topic>, TopicError> {
+        self.check_may_change()?;
         let topic = self.topics.by_id(id).ok_or(TopicError::UnknownId { id })?;
-        if self.unsettled.contains(&*topic.name) {
+        if self.uncertain.contains(&*topic.name) {
             let why = "the outcome of an earlier change is still unknown".to_owned();
             return Err(TopicError::Unavailable(why));
         }
@@ -220,14 +224,14 @@ impl Controller {
         id: Uuid,
         configs: BTreeMap<String, String>,
     ) -> Result<Arc<Topic>, TopicError> {
-        let old = self.settled(id)?;
+        let old = self.topic_to_change(id)?;
         check_configs(&configs)?;
         let outcome = self.files.replace_configs(&old.name, &configs).await;
         let topic = Topic {
             configs,
             ..(*old).clone()
         };
-        self.changed(topic, outcome)
+        self.apply_write_outcome(topic, outcome)
     }
 
     /// Adds partitions to a topic. They are not visible before [`Controller::commit`].
@@ -236,25 +240,25 @@ impl Controller {
         id: Uuid,
         total: u32,
     ) -> Result<Arc<Topic>, TopicError> {
-        let old = self.settled(id)?;
-        check_more(&self.topics, id, total)?;
+        let old = self.topic_to_change(id)?;
+        check_added_partitions(&self.topics, id, total)?;
         let shards = self.choose_shards(&old, total);
         let outcome = self.files.replace_shards(&old.name, &shards).await;
         let topic = Topic {
             shards,
             ..(*old).clone()
         };
-        self.changed(topic, outcome)
+        self.apply_write_outcome(topic, outcome)
     }
 
     /// Applies a successful write to the in-memory state, or marks the topic as uncertain.
-    fn changed(
+    fn apply_write_outcome(
         &mut self,
         topic: Topic,
         outcome: Result<(), OwnedError>,
     ) -> Result<Arc<Topic>, TopicError> {
         if let Err(error) = outcome {
-            self.unsettled.insert(topic.name.to_string());
+            self.uncertain.insert(topic.name.to_string());
             return Err(topic_error(error, &topic.name));
         }
         let topic = Arc::new(topic);
@@ -295,24 +299,24 @@ impl Controller {
 
     /// Deletes a topic. It stays visible until [`Controller::commit`].
     pub(super) async fn delete(&mut self, id: Uuid) -> Result<(), TopicError> {
-        let topic = self.settled(id)?;
+        let topic = self.topic_to_change(id)?;
         let name = topic.name.to_string();
         let now_ms = self.env.clock.wall_ms();
         if let Err(error) = self.files.commit_deletion(&topic, now_ms).await {
-            self.unsettled.insert(name.clone());
+            self.uncertain.insert(name.clone());
             return Err(topic_error(error, &name));
         }
         self.topics.set_deleted(id);
         self.topics.remove(&topic);
         self.dirty = true;
-        if let Err(error) = self.files.bury(&name, id).await {
+        if let Err(error) = self.files.mark_deleted(&name, id).await {
             // The deletion is already committed. Reloading the topic retries this step.
             tracing::debug!(
                 %error,
                 topic = name,
                 "failed to mark the topic directory as deleted; will retry"
             );
-            self.unsettled.insert(name);
+            self.uncertain.insert(name);
         }
         Ok(())
     }
@@ -330,18 +334,18 @@ impl Controller {
 
     /// Adopts an externally managed assignment if it is newer, and returns whether it did. Does
     /// nothing if this controller writes the assignment itself.
-    pub(super) async fn follow(&mut self) -> Result<bool, VolumeError> {
-        if !self.assigned {
+    pub(super) async fn follow_external_assignment(&mut self) -> Result<bool, VolumeError> {
+        if !self.externally_assigned {
             return Ok(false);
         }
         let Some(found) = self.files.read_assignment().await? else {
             return Ok(false);
         };
-        let age = |file: &AssignmentFile| (file.controller_epoch, file.assignment_version);
+        let version = |file: &AssignmentFile| (file.controller_epoch, file.assignment_version);
         let newer = self
             .written
             .as_ref()
-            .is_none_or(|old| age(&found) > age(old));
+            .is_none_or(|old| version(&found) > version(old));
         if newer {
             self.written = Some(found);
         }
@@ -351,7 +355,7 @@ impl Controller {
     /// Writes the assignment if it is out of date, and returns whether there is a new view to
     /// publish. Never writes an externally managed assignment.
     pub(super) async fn commit(&mut self) -> Result<bool, OwnedError> {
-        if !self.dirty || self.assigned {
+        if !self.dirty || self.externally_assigned {
             return Ok(false);
         }
         self.write_assignment().await.map(|()| true)

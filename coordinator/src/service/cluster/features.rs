@@ -7,7 +7,7 @@ use store_adapter::volume::owned::OwnedError;
 use super::controller::Controller;
 use super::error::NodeError;
 use crate::volume::format::ClusterFile;
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 /// Levels of features by their Kafka names.
 pub type Levels = BTreeMap<String, i16>;
@@ -37,7 +37,7 @@ impl FinalizedFeatures {
 }
 
 /// Returns `cluster` with its missing feature levels taken from `initial`; `None` if it has all.
-pub(super) fn completed(cluster: &ClusterFile, initial: &Levels) -> Option<ClusterFile> {
+pub(super) fn with_missing_levels(cluster: &ClusterFile, initial: &Levels) -> Option<ClusterFile> {
     let mut next = cluster.clone();
     for (name, level) in initial {
         next.features.entry(name.clone()).or_insert(*level);
@@ -79,7 +79,7 @@ impl Controller {
         &mut self,
         change: impl FnOnce(&mut ClusterFile) + Send,
     ) -> Result<(), NodeError> {
-        if self.cluster_unsettled {
+        if self.cluster_uncertain {
             let why = "the outcome of an earlier change is still unknown".to_owned();
             return Err(NodeError::Unavailable(why));
         }
@@ -88,27 +88,27 @@ impl Controller {
         if next == self.cluster {
             return Ok(());
         }
-        let written = self.files.replace(&Place::Cluster.path(), &next).await;
+        let written = self.files.replace(&StateFile::Cluster.path(), &next).await;
         match &written {
             Ok(()) => {
                 self.cluster = next;
                 self.dirty = true;
             }
-            Err(OwnedError::MaybeApplied(_)) => self.cluster_unsettled = true,
+            Err(OwnedError::MaybeApplied(_)) => self.cluster_uncertain = true,
             Err(_) => {}
         }
         Ok(written?)
     }
 
     /// Rereads `cluster.json` if the outcome of the last write is unknown.
-    pub(super) async fn settle_cluster(&mut self) {
-        if !self.cluster_unsettled {
+    pub(super) async fn reload_cluster_if_uncertain(&mut self) {
+        if !self.cluster_uncertain {
             return;
         }
-        match self.files.read(&Place::Cluster.path()).await {
+        match self.files.read(&StateFile::Cluster.path()).await {
             Ok(Some(cluster)) => {
                 self.cluster = cluster;
-                self.cluster_unsettled = false;
+                self.cluster_uncertain = false;
                 self.dirty = true;
             }
             Ok(None) => tracing::error!("cluster.json is missing"),
@@ -123,7 +123,7 @@ mod tests {
     use crate::volume::format::Extra;
 
     #[test]
-    fn what_a_cluster_has_finalized_wins_over_where_it_would_begin() {
+    fn finalized_levels_take_precedence_over_initial_levels() {
         let levels = |pairs: &[(&str, i16)]| -> Levels {
             let pairs = pairs.iter();
             pairs
@@ -140,8 +140,8 @@ mod tests {
             broker_configs: BrokerConfigs::new(),
             extra: Extra::new(),
         };
-        assert_eq!(completed(&cluster, &levels(&[("a", 2)])), None);
-        let more = completed(&cluster, &levels(&[("a", 2), ("b", 0)])).unwrap();
+        assert_eq!(with_missing_levels(&cluster, &levels(&[("a", 2)])), None);
+        let more = with_missing_levels(&cluster, &levels(&[("a", 2), ("b", 0)])).unwrap();
         cluster.features = levels(&[("a", 1), ("b", 0)]);
         assert_eq!(more, cluster);
     }

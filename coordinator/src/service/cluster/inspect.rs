@@ -9,14 +9,14 @@ use store_adapter::ids::{BrokerId, ProducerEpoch, ProducerId};
 use store_adapter::volume::{Volume, VolumeError, VolumePath};
 
 use crate::volume::format::{FencesFile, Format, IdBlockFile, MarkerQueueFile, decode};
-use crate::volume::layout::{self, Place};
+use crate::volume::layout::{self, StateFile};
 
 /// Maximum queue entries to read. Further entries are only counted.
 pub const QUEUE_SHOWN_MAX: usize = 10_000;
 
 /// A file of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found<T> {
+pub struct BrokerFile<T> {
     /// The broker that writes it.
     pub broker: BrokerId,
     /// The parsed content, or why the file cannot be read.
@@ -47,9 +47,9 @@ impl SharedFiles {
     ///
     /// # Errors
     /// When the directory can't be read.
-    pub async fn fences(&self) -> Result<Vec<Found<FencesFile>>, VolumeError> {
+    pub async fn fences(&self) -> Result<Vec<BrokerFile<FencesFile>>, VolumeError> {
         let writer = |place| match place {
-            Place::ProducerFences(broker) => Some(broker),
+            StateFile::ProducerFences(broker) => Some(broker),
             _ => None,
         };
         self.by_broker(&layout::fences_dir(), writer).await
@@ -59,9 +59,9 @@ impl SharedFiles {
     ///
     /// # Errors
     /// When the directory can't be read.
-    pub async fn id_blocks(&self) -> Result<Vec<Found<IdBlockFile>>, VolumeError> {
+    pub async fn id_blocks(&self) -> Result<Vec<BrokerFile<IdBlockFile>>, VolumeError> {
         let writer = |place| match place {
-            Place::ProducerIds(broker) => Some(broker),
+            StateFile::ProducerIds(broker) => Some(broker),
             _ => None,
         };
         self.by_broker(&layout::producer_ids_dir(), writer).await
@@ -71,13 +71,13 @@ impl SharedFiles {
     async fn by_broker<T: Format>(
         &self,
         dir: &VolumePath,
-        writer: impl Fn(Place) -> Option<BrokerId>,
-    ) -> Result<Vec<Found<T>>, VolumeError> {
+        writer: impl Fn(StateFile) -> Option<BrokerId>,
+    ) -> Result<Vec<BrokerFile<T>>, VolumeError> {
         let mut found = Vec::new();
         for path in self.list(dir).await? {
-            if let Some(broker) = Place::parse(&path).and_then(&writer) {
+            if let Some(broker) = StateFile::parse(&path).and_then(&writer) {
                 let content = self.read(&path).await;
-                found.push(Found { broker, content });
+                found.push(BrokerFile { broker, content });
             }
         }
         found.sort_by_key(|file| file.broker);
@@ -97,9 +97,9 @@ impl SharedFiles {
                 continue;
             }
             for path in self.list(&dir).await? {
-                let (to, pid, epoch, done) = match Place::parse(&path) {
-                    Some(Place::MarkerQueue(to, pid, epoch)) => (to, pid, epoch, None),
-                    Some(Place::MarkerDone(to, pid, epoch, seq)) => (to, pid, epoch, Some(seq)),
+                let (to, pid, epoch, done) = match StateFile::parse(&path) {
+                    Some(StateFile::MarkerQueue(to, pid, epoch)) => (to, pid, epoch, None),
+                    Some(StateFile::MarkerDone(to, pid, epoch, seq)) => (to, pid, epoch, Some(seq)),
                     _ => continue,
                 };
                 if found.len() >= QUEUE_SHOWN_MAX {
@@ -152,7 +152,7 @@ mod tests {
 
     use super::*;
 
-    fn put(volume: &Arc<dyn Volume>, place: &Place, text: &'static str) {
+    fn put(volume: &Arc<dyn Volume>, place: &StateFile, text: &'static str) {
         let path = place.path();
         block_on(async {
             volume.create_dir_all(&path.parent()).await.unwrap();
@@ -164,31 +164,35 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_is_shown_and_damage_has_its_reason() {
+    fn files_are_listed_and_corrupt_ones_carry_their_error() {
         let volume: Arc<dyn Volume> = Arc::new(MemoryVolume::new());
         let files = SharedFiles(volume.clone());
         assert_eq!(block_on(files.fences()).unwrap(), Vec::new());
         assert_eq!(block_on(files.queues()).unwrap(), (Vec::new(), 0));
-        put(&volume, &Place::ProducerFences(BrokerId(1)), r#"{"7":3}"#);
-        put(&volume, &Place::ProducerFences(BrokerId(0)), "torn");
+        put(
+            &volume,
+            &StateFile::ProducerFences(BrokerId(1)),
+            r#"{"7":3}"#,
+        );
+        put(&volume, &StateFile::ProducerFences(BrokerId(0)), "torn");
         let fences = block_on(files.fences()).unwrap();
         assert_eq!(fences[0].broker, BrokerId(0));
         assert!(fences[0].content.is_err());
         assert_eq!(fences[1].content.as_ref().unwrap().fences[&7], 3);
         put(
             &volume,
-            &Place::ProducerIds(BrokerId(0)),
+            &StateFile::ProducerIds(BrokerId(0)),
             r#"{"nextBlock":9}"#,
         );
         let blocks = block_on(files.id_blocks()).unwrap();
         assert_eq!(blocks[0].content.as_ref().unwrap().next_block, 9);
         let (to, pid, epoch) = (BrokerId(2), ProducerId(7), ProducerEpoch(1));
-        put(&volume, &Place::MarkerDone(to, pid, epoch, 4), "{");
+        put(&volume, &StateFile::MarkerDone(to, pid, epoch, 4), "{");
         let entry = concat!(
             r#"{"transactionalId":"tx","producerId":7,"producerEpoch":1,"commit":true,"#,
             r#""coordinatorEpoch":1,"partitions":[],"txnSeq":5}"#
         );
-        put(&volume, &Place::MarkerQueue(to, pid, epoch), entry);
+        put(&volume, &StateFile::MarkerQueue(to, pid, epoch), entry);
         let (queued, more) = block_on(files.queues()).unwrap();
         assert_eq!((queued.len(), more), (2, 0));
         assert_eq!(queued[0].content.as_ref().unwrap().txn_seq, Some(5));

@@ -5,26 +5,26 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use store_adapter::ids::BrokerId;
-use store_adapter::volume::owned::PresentOwner;
+use store_adapter::volume::owned::CurrentOwner;
 
 use super::membership::Member;
 use crate::volume::format::{Health, Registration};
 
 /// Another broker's latest readable registration.
 #[derive(Debug, Clone)]
-pub(super) struct Watched {
+pub(super) struct WatchedBroker {
     pub(super) registration: Registration,
     /// How long the broker has been watched without a heartbeat.
-    pub(super) silent: Duration,
+    pub(super) silent_for: Duration,
     /// Whether this process has observed the broker running.
     pub(super) seen: bool,
 }
 
-impl Watched {
-    pub(super) fn beating(registration: Registration) -> Self {
+impl WatchedBroker {
+    pub(super) fn running(registration: Registration) -> Self {
         Self {
             registration,
-            silent: Duration::ZERO,
+            silent_for: Duration::ZERO,
             seen: true,
         }
     }
@@ -33,7 +33,7 @@ impl Watched {
     pub(super) fn health(&self, default_timeout: Duration) -> Option<Health> {
         let member = self.registration.member();
         let own_timeout = member.as_ref().map(|m| Duration::from_millis(m.session_ms));
-        if self.registration.stopped || self.silent >= own_timeout.unwrap_or(default_timeout) {
+        if self.registration.stopped || self.silent_for >= own_timeout.unwrap_or(default_timeout) {
             return Some(Health::Dead);
         }
         let is_draining = member.is_some_and(|member| member.draining);
@@ -47,41 +47,46 @@ impl Watched {
 }
 
 /// The other brokers.
-pub(super) type Others = BTreeMap<BrokerId, Watched>;
+pub(super) type OtherBrokers = BTreeMap<BrokerId, WatchedBroker>;
 
 /// Records one read of a registration; `None` if it was missing or unreadable.
 pub(super) fn observe(
-    others: &mut Others,
+    others: &mut OtherBrokers,
     id: BrokerId,
     found: Option<Registration>,
     elapsed: Duration,
 ) {
     match (others.get_mut(&id), found) {
         (Some(known), Some(found)) if known.registration == found => {
-            known.silent = known.silent.saturating_add(elapsed);
+            known.silent_for = known.silent_for.saturating_add(elapsed);
         }
-        (_, Some(found)) => drop(others.insert(id, Watched::beating(found))),
-        (Some(known), None) => known.silent = known.silent.saturating_add(elapsed),
+        (_, Some(found)) => drop(others.insert(id, WatchedBroker::running(found))),
+        (Some(known), None) => known.silent_for = known.silent_for.saturating_add(elapsed),
         (None, None) => {}
     }
 }
 
 /// Whether a broker has missed a heartbeat, and is not yet known to be dead.
-pub(super) fn is_any_overdue(others: &Others, (heartbeat, timeout): (Duration, Duration)) -> bool {
-    let mut overdue = others.values().filter(|other| other.silent >= heartbeat);
+pub(super) fn is_any_overdue(
+    others: &OtherBrokers,
+    (heartbeat, timeout): (Duration, Duration),
+) -> bool {
+    let mut overdue = others
+        .values()
+        .filter(|other| other.silent_for >= heartbeat);
     overdue.any(|other| other.health(timeout) != Some(Health::Dead))
 }
 
 /// The state of the controller role: its current holder and the highest claim number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Seat {
-    pub(super) holder: Option<PresentOwner>,
+pub(super) struct ControllerRole {
+    pub(super) holder: Option<CurrentOwner>,
     pub(super) highest_claim: u64,
 }
 
-impl Seat {
+impl ControllerRole {
     /// The member that holds the controller role, unless its process is known to be gone.
-    pub(super) fn occupant<'a>(&self, members: &'a [Member]) -> Option<&'a Member> {
+    pub(super) fn holding_member<'a>(&self, members: &'a [Member]) -> Option<&'a Member> {
         let holder = self.holder?;
         members.iter().find(|member| {
             member.id == holder.broker
@@ -98,10 +103,10 @@ impl Seat {
 /// the winner has left its claim unfinished for the session timeout.
 #[derive(Debug, Default)]
 pub(super) struct Election {
-    seat: Seat,
-    vacant: Duration,
+    role: ControllerRole,
+    vacant_for: Duration,
     /// The last claim number that this broker tried. A stale listing may omit it.
-    bid: u64,
+    last_claim: u64,
 }
 
 impl Election {
@@ -109,24 +114,27 @@ impl Election {
     pub(super) fn step(
         &mut self,
         own: BrokerId,
-        seat: Seat,
+        role: ControllerRole,
         members: &[Member],
         elapsed: Duration,
         (heartbeat, timeout): (Duration, Duration),
     ) -> Option<u64> {
-        let is_same = std::mem::replace(&mut self.seat, seat) == seat;
+        let is_same = std::mem::replace(&mut self.role, role) == role;
         // This broker is a follower, so the role is vacant if it is the recorded holder.
-        if seat.occupant(members).is_some_and(|one| one.id != own) {
-            self.vacant = Duration::ZERO;
+        if role
+            .holding_member(members)
+            .is_some_and(|one| one.id != own)
+        {
+            self.vacant_for = Duration::ZERO;
             return None;
         }
-        self.vacant = if is_same {
-            self.vacant + elapsed
+        self.vacant_for = if is_same {
+            self.vacant_for + elapsed
         } else {
             Duration::ZERO
         };
-        let held = seat.holder.map_or(0, |holder| holder.epoch.instance);
-        let highest = held.max(seat.highest_claim).max(self.bid);
+        let held = role.holder.map_or(0, |holder| holder.epoch.instance);
+        let highest = held.max(role.highest_claim).max(self.last_claim);
         let candidates = members
             .iter()
             .filter(|m| m.is_live() && m.conflict.is_none());
@@ -138,15 +146,15 @@ impl Election {
         let mut wait = heartbeat * u32::try_from(rank).ok()?;
         if highest > held {
             wait += timeout;
-        } else if self.bid == held && held > 0 {
+        } else if self.last_claim == held && held > 0 {
             // This broker won the election and then failed to load the controller's files.
             wait += heartbeat;
         }
-        if self.vacant < wait {
+        if self.vacant_for < wait {
             return None;
         }
-        (self.vacant, self.bid) = (Duration::ZERO, highest + 1);
-        Some(self.bid)
+        (self.vacant_for, self.last_claim) = (Duration::ZERO, highest + 1);
+        Some(self.last_claim)
     }
 }
 
@@ -170,13 +178,13 @@ pub(super) mod tests {
     }
 
     /// A broker's first two claims within ten seconds, as (time in ms, claim number).
-    fn bids(own: i32, highest_claim: u64, health: [Option<Health>; 3]) -> Vec<(u64, u64)> {
-        let holder = PresentOwner {
+    fn claims(own: i32, highest_claim: u64, health: [Option<Health>; 3]) -> Vec<(u64, u64)> {
+        let holder = CurrentOwner {
             epoch: OwnerEpoch::single(7),
             broker: BrokerId(0),
             instance: 1,
         };
-        let seat = Seat {
+        let role = ControllerRole {
             holder: Some(holder),
             highest_claim,
         };
@@ -184,22 +192,22 @@ pub(super) mod tests {
         let ms = Duration::from_millis;
         let mut election = Election::default();
         let mut step =
-            || election.step(BrokerId(own), seat, &members, ms(250), (ms(1000), ms(3500)));
-        let bids = (0..40).filter_map(|round| Some((round * 250, step()?)));
-        bids.take(2).collect()
+            || election.step(BrokerId(own), role, &members, ms(250), (ms(1000), ms(3500)));
+        let claims = (0..40).filter_map(|tick| Some((tick * 250, step()?)));
+        claims.take(2).collect()
     }
 
     #[test]
     fn candidates_claim_the_next_number_in_the_order_of_their_ids() {
         use Health::{Alive, Dead, Draining};
         let dead = [Dead, Alive, Alive].map(Some);
-        assert_eq!(bids(1, 7, dead), [(0, 8), (3500, 9)]);
-        assert_eq!(bids(2, 7, dead), [(1000, 8), (5500, 9)]);
-        assert_eq!(bids(2, 7, [Dead, Draining, Alive].map(Some))[0], (0, 8));
+        assert_eq!(claims(1, 7, dead), [(0, 8), (3500, 9)]);
+        assert_eq!(claims(2, 7, dead), [(1000, 8), (5500, 9)]);
+        assert_eq!(claims(2, 7, [Dead, Draining, Alive].map(Some))[0], (0, 8));
         // Another candidate has claimed 8 and may still finish.
-        assert_eq!(bids(1, 8, dead)[0], (3500, 9));
+        assert_eq!(claims(1, 8, dead)[0], (3500, 9));
         for controller in [Some(Alive), Some(Draining), None] {
-            assert_eq!(bids(1, 7, [controller, Some(Alive), Some(Alive)]), []);
+            assert_eq!(claims(1, 7, [controller, Some(Alive), Some(Alive)]), []);
         }
     }
 }

@@ -8,7 +8,7 @@ use store_adapter::ids::{BrokerId, OwnerEpoch};
 use store_adapter::volume::owned::Area;
 use tokio::sync::{oneshot, watch};
 
-use super::watcher::Order;
+use super::watcher::WatcherCommand;
 use super::{ClusterNode, NodeConfig, NodeError};
 use crate::volume::format::{Health, Listener, MemberInfo, Registration};
 
@@ -68,7 +68,7 @@ impl Membership {
             store: store.to_owned(),
             exclusive: None,
             retention: String::new(),
-            heartbeat_interval: super::watcher::HEARTBEAT,
+            heartbeat_interval: super::watcher::HEARTBEAT_INTERVAL,
             session_timeout: Duration::from_millis(3500),
             rebalance: true,
             polls_sparingly: false,
@@ -166,7 +166,7 @@ pub struct Roster {
     /// Every registered broker, including this one, by id.
     pub members: Vec<Member>,
     /// The number of the controller claim that this broker should attempt.
-    pub(super) bid: Option<u64>,
+    pub(super) claim_number: Option<u64>,
     /// The live controller, if this broker cannot be in its cluster.
     pub(super) rejected_by: Option<Member>,
 }
@@ -184,31 +184,36 @@ impl ClusterNode {
 
     /// Whether this broker is the controller, as far as it knows.
     pub fn is_controller(&self) -> bool {
-        self.standing.is_leading() && self.view.borrow().assignment.controller == self.broker
+        self.state.is_controller() && self.view.borrow().assignment.controller == self.broker
     }
 
     /// Whether the view can be trusted. False from the time this broker has lost contact with its
     /// cluster for the session timeout until it has reread the assignment.
     pub fn is_current(&self) -> bool {
-        self.standing.is_current()
+        self.state.is_current()
     }
 
     /// The cluster's secret, once the volume is shared.
     pub fn secret(&self) -> Option<Secret> {
-        self.standing.secret()
+        self.state.secret()
     }
 
     /// Publishes the address at which other brokers can connect to this one.
     pub fn set_peer_address(&self, address: String) {
         // A stopped broker needs no address.
-        self.orders.send(Order::Peer(address)).unwrap_or_default();
+        self.watcher_commands
+            .send(WatcherCommand::Peer(address))
+            .unwrap_or_default();
     }
 
     /// Reads the registrations and the assignment now. Returns whether the view is up to date.
     /// Concurrent calls share one read.
     pub async fn refresh(&self) -> bool {
         let (reply, done) = oneshot::channel();
-        self.orders.send(Order::Refresh(reply)).is_ok() && done.await.unwrap_or(false)
+        self.watcher_commands
+            .send(WatcherCommand::Refresh(reply))
+            .is_ok()
+            && done.await.unwrap_or(false)
     }
 
     /// Checks on the volume that `area` has not been taken over since `epoch`. The check begins

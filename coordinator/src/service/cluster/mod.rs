@@ -16,7 +16,7 @@ mod audit;
 mod balance;
 mod boot;
 mod controller;
-mod damage;
+mod corruption;
 mod error;
 mod features;
 mod files;
@@ -24,13 +24,13 @@ mod inspect;
 mod liveness;
 mod membership;
 mod node;
+mod node_state;
 mod owners;
 mod placement;
 mod recover;
 mod registration;
 mod security;
 mod sharing;
-mod standing;
 mod topic_dirs;
 mod topic_limits;
 mod topic_name;
@@ -51,7 +51,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
 pub use audit::{Audit, AuditError, audit};
-pub use damage::{Damage, DamageLog};
+pub use corruption::{CorruptFile, CorruptionLog};
 pub use error::{NodeError, StartError, TopicError};
 pub use features::{BrokerConfigs, Configs, FinalizedFeatures, Levels};
 pub use files::block::VolumeBlockFile;
@@ -60,19 +60,23 @@ pub use files::groups::VolumeGroupFiles;
 pub use files::partitions::{PartitionContent, PartitionFile};
 pub use files::queues::VolumeQueueFiles;
 pub use files::txns::VolumeSlotFiles;
-pub use inspect::{Found, QUEUE_SHOWN_MAX, QueuedMarkers, SharedFiles};
+pub use inspect::{BrokerFile, QUEUE_SHOWN_MAX, QueuedMarkers, SharedFiles};
 pub use membership::{Member, Membership, PEER_VERSION, Roster, Secret};
-pub use recover::{Recovered, StoreContents, recover};
+pub use recover::{RecoveryNote, StoreContents, recover};
 pub use security::SecurityView;
 pub use topic_name::{NameError, validate as validate_topic_name};
 pub use view::{Assignment, ClusterView, Ownership, Topic, TopicIndex};
 
 use crate::volume::format::Listener;
-use boot::Ports;
+use boot::NodeContext;
 use node::{Command, Reply, TopicChange};
-use owners::Owners;
-use standing::Standing;
-use watcher::Order;
+use node_state::NodeState;
+use owners::OwnerReader;
+use watcher::WatcherCommand;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{BrokerFile as Found, CorruptFile as Damage, CorruptionLog as DamageLog};
 
 /// Maximum partitions per topic. Kafka has no such limit; this one bounds the memory that a single
 /// request can allocate.
@@ -133,11 +137,11 @@ pub struct ClusterNode {
     instance: u64,
     commands: mpsc::Sender<Command>,
     view: watch::Receiver<Arc<ClusterView>>,
-    standing: Arc<Standing>,
+    state: Arc<NodeState>,
     roster: watch::Receiver<Roster>,
-    orders: mpsc::UnboundedSender<Order>,
-    owners: Owners,
-    damage: Arc<DamageLog>,
+    watcher_commands: mpsc::UnboundedSender<WatcherCommand>,
+    owners: OwnerReader,
+    corruption_log: Arc<CorruptionLog>,
     block_file: VolumeBlockFile,
     group_files: Arc<VolumeGroupFiles>,
     txn_files: Arc<VolumeSlotFiles>,
@@ -184,7 +188,7 @@ impl ClusterNode {
         new_cluster_id: Option<String>,
         membership: Option<Membership>,
     ) -> Result<Self, StartError> {
-        let ports = Ports {
+        let context = NodeContext {
             env,
             volume,
             host,
@@ -194,9 +198,9 @@ impl ClusterNode {
             membership,
         };
         let (started, wait) = oneshot::channel();
-        let runtime = ports.env.runtime.clone();
+        let runtime = context.env.runtime.clone();
         // Detached: it ends when every handle is dropped, or by `stop`.
-        drop(runtime.spawn_io("cluster", Box::pin(serve(ports, started))));
+        drop(runtime.spawn_io("cluster", Box::pin(serve(context, started))));
         wait.await.unwrap_or(Err(StartError::Stopped))
     }
 
@@ -222,14 +226,19 @@ impl ClusterNode {
 
     /// Subscribes to changes of the [`NodeStatus`].
     pub fn status(&self) -> watch::Receiver<NodeStatus> {
-        self.standing.status.subscribe()
+        self.state.status.subscribe()
     }
 
     /// Why writes of the heartbeat, the assignment or coordinator state are failing. `None` if they
     /// succeed or if the cause is a full volume.
-    pub fn refused(&self) -> Option<String> {
+    pub fn write_failure(&self) -> Option<String> {
         let state = || self.block_file.files.failed_write();
-        self.standing.failure().or_else(state)
+        self.state.failure().or_else(state)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn refused(&self) -> Option<String> {
+        self.write_failure()
     }
 
     /// The owner epoch with which to open a shard; `None` if this broker does not own it.
@@ -277,15 +286,20 @@ impl ClusterNode {
     }
 
     /// The corrupt files found so far.
-    pub fn damage(&self) -> Vec<Damage> {
-        self.damage.list()
+    pub fn corrupt_files(&self) -> Vec<CorruptFile> {
+        self.corruption_log.list()
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn damage(&self) -> Vec<CorruptFile> {
+        self.corrupt_files()
     }
 
     /// Reports a corrupt file found by the store. A JSON file is also copied to quarantine.
     pub async fn report_damage(&self, path: &str, why: &str) {
         let (path, why) = (path.to_owned(), why.to_owned());
         if self
-            .ask(|reply| Command::Damaged(path, why, reply))
+            .request(|reply| Command::ReportCorrupt(path, why, reply))
             .await
             .is_none()
         {
@@ -330,8 +344,8 @@ impl ClusterNode {
     }
 
     async fn change(&self, change: TopicChange) -> Result<Arc<Topic>, TopicError> {
-        let asked = self.ask(|reply| Command::Topic(change, reply)).await;
-        asked.unwrap_or(Err(TopicError::Stopped))
+        let result = self.request(|reply| Command::Topic(change, reply)).await;
+        result.unwrap_or(Err(TopicError::Stopped))
     }
 
     /// Validates a [`ClusterNode::create_topic`] call against the current view, without creating
@@ -343,8 +357,8 @@ impl ClusterNode {
     /// Deletes a topic. On success the deletion is durable and visible in [`ClusterNode::view`].
     /// After `Unavailable` the outcome is unknown.
     pub async fn delete_topic(&self, id: Uuid) -> Result<(), TopicError> {
-        let asked = self.ask(|reply| Command::Delete(id, reply)).await;
-        asked.unwrap_or(Err(TopicError::Stopped))
+        let result = self.request(|reply| Command::Delete(id, reply)).await;
+        result.unwrap_or(Err(TopicError::Stopped))
     }
 
     /// Replaces all configs of a topic; the caller validates them. On success they are durable and
@@ -367,14 +381,14 @@ impl ClusterNode {
     /// Validates a [`ClusterNode::add_partitions`] call against the current view, without changing
     /// the topic.
     pub fn check_more_partitions(&self, id: Uuid, total: u32) -> Result<(), TopicError> {
-        topic_limits::check_more(&self.view().topics, id, total)
+        topic_limits::check_added_partitions(&self.view().topics, id, total)
     }
 
     /// Finalizes feature levels; the caller validates them. On success they are durable and visible
     /// in [`ClusterNode::view`]. After `Unavailable` either the old or the new levels apply.
     pub async fn finalize(&self, levels: Levels) -> Result<(), NodeError> {
-        let asked = self.ask(|reply| Command::Finalize(levels, reply)).await;
-        asked.unwrap_or(Err(NodeError::Stopped))
+        let result = self.request(|reply| Command::Finalize(levels, reply)).await;
+        result.unwrap_or(Err(NodeError::Stopped))
     }
 
     /// Replaces the dynamic configs of the broker with ID `broker`, or the cluster-wide defaults if
@@ -385,48 +399,50 @@ impl ClusterNode {
         broker: String,
         configs: Configs,
     ) -> Result<(), NodeError> {
-        let asked = self.ask(|reply| Command::AlterBroker(broker, configs, reply));
-        asked.await.unwrap_or(Err(NodeError::Stopped))
+        let result = self.request(|reply| Command::AlterBroker(broker, configs, reply));
+        result.await.unwrap_or(Err(NodeError::Stopped))
     }
 
     /// Reads a partition's manifest and snapshots. If the store keeps files, the shard must already
     /// be open.
     pub async fn read_partition(&self, log: LogId) -> Result<PartitionContent, NodeError> {
-        let asked = self.ask(|reply| Command::ReadPartition(log, reply)).await;
-        asked.unwrap_or(Err(NodeError::Stopped))
+        let result = self
+            .request(|reply| Command::ReadPartition(log, reply))
+            .await;
+        result.unwrap_or(Err(NodeError::Stopped))
     }
 
     /// Writes one file of a partition that this broker leads; durable when it returns.
     pub async fn write_partition(&self, log: LogId, file: PartitionFile) -> Result<(), NodeError> {
         let file = Box::new(file);
-        let asked = self.ask(|reply| Command::WritePartition(log, file, reply));
-        asked.await.unwrap_or(Err(NodeError::Stopped))
+        let result = self.request(|reply| Command::WritePartition(log, file, reply));
+        result.await.unwrap_or(Err(NodeError::Stopped))
     }
 
     /// Tells the cluster that this broker is about to stop, so that its areas move to others.
     pub async fn drain(&self) -> Result<(), NodeError> {
-        let asked = self.ask(Command::Drain).await;
-        asked.unwrap_or(Err(NodeError::Stopped))
+        let result = self.request(Command::Drain).await;
+        result.unwrap_or(Err(NodeError::Stopped))
     }
 
     /// Releases this broker's areas and ends the I/O task. Call it after all writers have stopped.
     pub async fn stop(&self) -> Result<(), NodeError> {
-        let asked = self.ask(Command::Stop).await;
-        asked.unwrap_or(Err(NodeError::Stopped))
+        let result = self.request(Command::Stop).await;
+        result.unwrap_or(Err(NodeError::Stopped))
     }
 
     /// Sends a command to the I/O task and waits for the result; `None` if the task has ended.
-    async fn ask<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
+    async fn request<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Option<T> {
+        let (reply, response) = oneshot::channel();
         self.commands.send(command(reply)).await.ok()?;
-        answer.await.ok()
+        response.await.ok()
     }
 }
 
 /// The I/O task: starts the broker, sends the handle to `started`, then processes commands.
-async fn serve(ports: Ports, started: oneshot::Sender<Result<ClusterNode, StartError>>) {
-    let damage = Arc::new(DamageLog::default());
-    let booted = match boot::boot(ports, damage.clone()).await {
+async fn serve(context: NodeContext, started: oneshot::Sender<Result<ClusterNode, StartError>>) {
+    let corruption_log = Arc::new(CorruptionLog::default());
+    let booted = match boot::boot(context, corruption_log.clone()).await {
         Ok(booted) => booted,
         Err(error) => {
             if started.send(Err(error)).is_err() {
@@ -448,11 +464,11 @@ async fn serve(ports: Ports, started: oneshot::Sender<Result<ClusterNode, StartE
         instance,
         commands,
         view,
-        standing: shared.standing,
+        state: shared.state,
         roster: booted.roster,
-        orders: booted.orders,
-        owners: Owners::start(&shared.ports.env, owned.clone()),
-        damage,
+        watcher_commands: booted.watcher_commands,
+        owners: OwnerReader::start(&shared.context.env, owned.clone()),
+        corruption_log,
         block_file: VolumeBlockFile {
             files: files.clone(),
             claim,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use store_adapter::ids::{LogId, OwnerEpoch};
-use store_adapter::volume::owned::{Area, Claim, OwnedError, PresentOwner};
+use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError};
 use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
@@ -14,10 +14,10 @@ use super::error::{NodeError, StartError, TopicError};
 use super::features::{Configs, Levels};
 use super::files::partitions::{PartitionContent, PartitionFile, PartitionStore};
 use super::membership::Roster;
+use super::node_state::{self, Writer};
 use super::security::Change;
-use super::standing::{self, Writer};
 use super::view::Topic;
-use super::watcher::{Order, Shared};
+use super::watcher::{Shared, WatcherCommand};
 use super::{NewTopic, NodeStatus, boot};
 use crate::volume::format::Health;
 
@@ -37,7 +37,7 @@ pub(super) enum Command {
     Security(Change, Reply<Result<(), NodeError>>),
     ReadPartition(LogId, Reply<Result<PartitionContent, NodeError>>),
     WritePartition(LogId, Box<PartitionFile>, Reply<Result<(), NodeError>>),
-    Damaged(String, String, Reply<()>),
+    ReportCorrupt(String, String, Reply<()>),
     Drain(Reply<Result<(), NodeError>>),
     Stop(Reply<Result<(), NodeError>>),
 }
@@ -52,13 +52,13 @@ pub(super) enum TopicChange {
 
 /// A change whose response is held until the assignment is written, which makes it visible.
 #[derive(Debug)]
-enum Pending {
-    Changed(
+enum PendingResponse {
+    TopicChanged(
         Result<Arc<Topic>, TopicError>,
         Reply<Result<Arc<Topic>, TopicError>>,
     ),
-    Deleted(Result<(), TopicError>, Reply<Result<(), TopicError>>),
-    OfCluster(Result<(), NodeError>, Reply<Result<(), NodeError>>),
+    TopicDeleted(Result<(), TopicError>, Reply<Result<(), TopicError>>),
+    ClusterChanged(Result<(), NodeError>, Reply<Result<(), NodeError>>),
 }
 
 /// The state of the I/O task.
@@ -71,9 +71,9 @@ pub(super) struct Node {
     controller: Option<Controller>,
     partitions: PartitionStore,
     roster: watch::Receiver<Roster>,
-    orders: mpsc::UnboundedSender<Order>,
+    watcher_commands: mpsc::UnboundedSender<WatcherCommand>,
     /// The last controller claim that was tried.
-    bid: u64,
+    last_claim: u64,
 }
 
 impl Node {
@@ -81,7 +81,7 @@ impl Node {
         shared: Shared,
         claim: Arc<Claim>,
         roster: watch::Receiver<Roster>,
-        orders: mpsc::UnboundedSender<Order>,
+        watcher_commands: mpsc::UnboundedSender<WatcherCommand>,
     ) -> Self {
         let owner = claim.owner();
         Self {
@@ -90,30 +90,30 @@ impl Node {
             claim,
             controller: None,
             roster,
-            orders,
-            bid: 0,
+            watcher_commands,
+            last_claim: 0,
         }
     }
 
     /// Becomes the controller under `claim`.
-    pub(super) async fn lead(&mut self, claim: Claim) -> Result<(), StartError> {
-        let (ports, files) = (&self.shared.ports, &self.shared.files);
-        let cluster = boot::settle_cluster(ports, files, &claim).await?;
+    pub(super) async fn become_controller(&mut self, claim: Claim) -> Result<(), StartError> {
+        let (context, files) = (&self.shared.context, &self.shared.files);
+        let cluster = boot::load_or_create_cluster(context, files, &claim).await?;
         let members = self.roster.borrow().members.clone();
-        let controller = Controller::load(ports, files, claim, &cluster, &members).await?;
+        let controller = Controller::load(context, files, claim, &cluster, &members).await?;
         if controller.is_shared() {
             tracing::info!(broker = files.broker.0, "this broker is now the controller");
         }
         self.controller = Some(controller);
-        self.shared.standing.set_leading(true);
-        self.show();
+        self.shared.state.set_controller(true);
+        self.publish_view();
         Ok(())
     }
 
     /// Waits until this process is the controller, or the controller has admitted it.
     pub(super) async fn join(&mut self) -> Result<(), StartError> {
         let mut view = self.shared.view.subscribe();
-        let mut status = self.shared.standing.status.subscribe();
+        let mut status = self.shared.state.status.subscribe();
         let own = self.claim.owner();
         loop {
             self.follow_roster().await?;
@@ -136,7 +136,7 @@ impl Node {
     /// Processes commands until the node is stopped or every handle is dropped.
     pub(super) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         let clock = self.shared.files.clock.clone();
-        let interval = self.shared.ports.heartbeat_interval();
+        let interval = self.shared.context.heartbeat_interval();
         let mut next_tick = clock.monotonic();
         loop {
             let wait = next_tick.saturating_sub(clock.monotonic());
@@ -164,7 +164,7 @@ impl Node {
             Ok(()) => drop(self.commit().await),
             Err(error @ StartError::CannotJoin { .. }) => {
                 tracing::error!(%error, "an incompatible broker has taken the volume over");
-                self.shared.standing.fence();
+                self.shared.state.fence();
             }
             Err(error) => tracing::warn!(%error, "failed to become the controller"),
         }
@@ -181,27 +181,30 @@ impl Node {
             let (broker, why) = (other.id, other.conflict.unwrap_or_default());
             return Err(StartError::CannotJoin { broker, why });
         }
-        let Some(bid) = roster.bid.filter(|bid| *bid > self.bid) else {
+        let Some(claim_number) = roster
+            .claim_number
+            .filter(|claim_number| *claim_number > self.last_claim)
+        else {
             return Ok(());
         };
-        self.bid = bid;
-        let owner = PresentOwner {
-            epoch: OwnerEpoch::single(bid),
+        self.last_claim = claim_number;
+        let owner = CurrentOwner {
+            epoch: OwnerEpoch::single(claim_number),
             ..self.claim.owner()
         };
-        self.shared.standing.set_leading(true);
-        let led = async {
+        self.shared.state.set_controller(true);
+        let result = async {
             // A process that was replaced must not depose its successor.
             self.claim.check().await?;
             let claim = self.shared.owned.take_over(Area::Controller, owner).await?;
-            self.lead(claim).await
+            self.become_controller(claim).await
         };
-        let led = led.await;
-        self.shared.standing.set_leading(led.is_ok());
-        match led {
+        let result = result.await;
+        self.shared.state.set_controller(result.is_ok());
+        match result {
             // Another candidate won.
             Err(StartError::TakenOver) => Ok(()),
-            led => led,
+            result => result,
         }
     }
 
@@ -211,17 +214,17 @@ impl Node {
             return;
         };
         let checked = controller.check().await;
-        controller.settle_all().await;
+        controller.reload_uncertain().await;
         controller.plan_balancing();
-        match controller.follow().await {
-            Ok(true) => self.show(),
+        match controller.follow_external_assignment().await {
+            Ok(true) => self.publish_view(),
             Ok(false) => {}
             Err(error) => tracing::warn!(%error, "failed to read the cluster assignment"),
         }
         let error = checked.and(self.commit().await).err();
-        (self.shared.standing).wrote(Writer::Controller, error.as_ref());
+        (self.shared.state).record_write(Writer::Controller, error.as_ref());
         if error == Some(OwnedError::Stale) {
-            self.deposed().await;
+            self.step_down().await;
         }
     }
 
@@ -229,7 +232,7 @@ impl Node {
     /// Returns whether the node has stopped.
     async fn batch(&mut self, first: Command, commands: &mut mpsc::Receiver<Command>) -> bool {
         if let Some(controller) = &mut self.controller {
-            controller.settle_all().await;
+            controller.reload_uncertain().await;
         }
         let mut pending = Vec::new();
         let mut next = Some(first);
@@ -245,26 +248,29 @@ impl Node {
                 next = commands.try_recv().ok();
             }
         }
-        if pending.iter().any(Pending::found_another_controller) {
-            self.deposed().await;
+        if pending
+            .iter()
+            .any(PendingResponse::found_another_controller)
+        {
+            self.step_down().await;
         }
         let outcome = match self.controller {
             Some(_) => self.commit().await,
             None => Err(OwnedError::Stale),
         };
         for pending in pending {
-            pending.conclude(&outcome);
+            pending.send(&outcome);
         }
         if let Some(reply) = stop {
             let outcome = self.stop().await;
-            answer(reply, outcome.map_err(NodeError::from));
+            respond(reply, outcome.map_err(NodeError::from));
             return true;
         }
         false
     }
 
     /// Executes one command. A cluster change is returned, so its response can follow the commit.
-    async fn apply(&mut self, command: Command) -> Option<Pending> {
+    async fn apply(&mut self, command: Command) -> Option<PendingResponse> {
         let (files, view) = (&self.shared.files, self.shared.view.borrow().clone());
         let controller = self.controller.as_mut();
         match command {
@@ -277,50 +283,52 @@ impl Node {
                     }
                     (Some(it), TopicChange::AddPartitions(id, n)) => it.add_partitions(id, n).await,
                 };
-                return Some(Pending::Changed(outcome, reply));
+                return Some(PendingResponse::TopicChanged(outcome, reply));
             }
             Command::Delete(id, reply) => {
                 let outcome = match controller {
                     Some(controller) => controller.delete(id).await,
                     None => Err(TopicError::NotController),
                 };
-                return Some(Pending::Deleted(outcome, reply));
+                return Some(PendingResponse::TopicDeleted(outcome, reply));
             }
             Command::Finalize(levels, reply) => {
                 let outcome = match controller {
                     Some(controller) => controller.finalize(levels).await,
                     None => Err(NodeError::Fenced),
                 };
-                return Some(Pending::OfCluster(outcome, reply));
+                return Some(PendingResponse::ClusterChanged(outcome, reply));
             }
             Command::AlterBroker(broker, configs, reply) => {
                 let outcome = match controller {
                     Some(controller) => controller.alter_broker(broker, configs).await,
                     None => Err(NodeError::Fenced),
                 };
-                return Some(Pending::OfCluster(outcome, reply));
+                return Some(PendingResponse::ClusterChanged(outcome, reply));
             }
             Command::Security(change, reply) => {
                 let outcome = match controller {
                     Some(controller) => controller.change_security(change).await,
                     None => Err(NodeError::Fenced),
                 };
-                return Some(Pending::OfCluster(outcome, reply));
+                return Some(PendingResponse::ClusterChanged(outcome, reply));
             }
             Command::ReadPartition(log, reply) => {
-                answer(reply, self.partitions.read(files, &view, log).await);
+                respond(reply, self.partitions.read(files, &view, log).await);
             }
             Command::WritePartition(log, file, reply) => {
-                answer(reply, self.partitions.write(files, &view, log, *file).await);
+                respond(reply, self.partitions.write(files, &view, log, *file).await);
             }
-            Command::Damaged(path, why, reply) => {
-                files.damaged_in_store(&path, why).await;
-                answer(reply, ());
+            Command::ReportCorrupt(path, why, reply) => {
+                files.report_corrupt_store_file(&path, why).await;
+                respond(reply, ());
             }
             Command::Drain(reply) => {
-                self.orders.send(Order::Drain).unwrap_or_default();
+                self.watcher_commands
+                    .send(WatcherCommand::Drain)
+                    .unwrap_or_default();
                 let outcome = self.announce(Health::Draining).await;
-                answer(reply, outcome.map_err(NodeError::from));
+                respond(reply, outcome.map_err(NodeError::from));
             }
             Command::Stop(_) => {}
         }
@@ -342,35 +350,38 @@ impl Node {
         };
         let outcome = controller.commit().await;
         match &outcome {
-            Ok(true) => self.show(),
+            Ok(true) => self.publish_view(),
             Ok(false) => {}
-            Err(OwnedError::Stale) => self.deposed().await,
-            Err(error) => self.shared.standing.wrote(Writer::Controller, Some(error)),
+            Err(OwnedError::Stale) => self.step_down().await,
+            Err(error) => self
+                .shared
+                .state
+                .record_write(Writer::Controller, Some(error)),
         }
         outcome.map(|_| ())
     }
 
     /// Publishes the controller's view to readers.
-    fn show(&self) {
+    fn publish_view(&self) {
         if let Some(view) = self.controller.as_ref().and_then(Controller::view) {
-            standing::show(&self.shared.view, view);
+            node_state::publish_view(&self.shared.view, view);
         }
     }
 
     /// Steps down after another process has become the controller. This process becomes a follower,
     /// or is fenced if it cannot share the volume or has been replaced.
-    async fn deposed(&mut self) {
-        let standing = &self.shared.standing;
-        if self.shared.ports.sharing().is_none() {
-            return standing.fence();
+    async fn step_down(&mut self) {
+        let state = &self.shared.state;
+        if self.shared.context.sharing().is_none() {
+            return state.fence();
         }
         if self.controller.take().is_none() {
             return;
         }
-        standing.set_leading(false);
-        standing.wrote(Writer::Controller, None);
+        state.set_controller(false);
+        state.record_write(Writer::Controller, None);
         if self.claim.check().await == Err(OwnedError::Stale) {
-            standing.fence();
+            state.fence();
         } else {
             tracing::info!("another broker has become the controller");
         }
@@ -378,41 +389,46 @@ impl Node {
 
     /// Releases this broker's areas, so that its next process can start without waiting.
     pub(super) async fn stop(&mut self) -> Result<(), OwnedError> {
-        let given_up = self.announce(Health::Dead).await;
+        let released = self.announce(Health::Dead).await;
         let (reply, stopped) = oneshot::channel();
-        self.orders.send(Order::Stop(reply)).unwrap_or_default();
+        self.watcher_commands
+            .send(WatcherCommand::Stop(reply))
+            .unwrap_or_default();
         let stopped = stopped.await.unwrap_or(Ok(()));
-        self.shared.standing.status.send_if_modified(|status| {
+        self.shared.state.status.send_if_modified(|status| {
             let running = *status == NodeStatus::Running;
             if running {
                 *status = NodeStatus::Stopped;
             }
             running
         });
-        given_up.and(stopped)
+        released.and(stopped)
     }
 }
 
-impl Pending {
+impl PendingResponse {
     fn found_another_controller(&self) -> bool {
         matches!(
             self,
-            Self::Changed(Err(TopicError::NotController), _)
-                | Self::Deleted(Err(TopicError::NotController), _)
-                | Self::OfCluster(Err(NodeError::Fenced), _)
+            Self::TopicChanged(Err(TopicError::NotController), _)
+                | Self::TopicDeleted(Err(TopicError::NotController), _)
+                | Self::ClusterChanged(Err(NodeError::Fenced), _)
         )
     }
 
     /// Sends the response, given the result of the assignment write.
-    fn conclude(self, committed: &Result<(), OwnedError>) {
-        let of_topic = committed.as_ref().map_err(behind).copied();
+    fn send(self, committed: &Result<(), OwnedError>) {
+        let topic_result = committed.as_ref().map_err(assignment_error).copied();
         match self {
-            Self::Changed(outcome, reply) => {
-                answer(reply, outcome.and_then(|topic| of_topic.map(|()| topic)));
+            Self::TopicChanged(outcome, reply) => {
+                respond(
+                    reply,
+                    outcome.and_then(|topic| topic_result.map(|()| topic)),
+                );
             }
-            Self::Deleted(outcome, reply) => answer(reply, outcome.and(of_topic)),
-            Self::OfCluster(outcome, reply) => {
-                answer(
+            Self::TopicDeleted(outcome, reply) => respond(reply, outcome.and(topic_result)),
+            Self::ClusterChanged(outcome, reply) => {
+                respond(
                     reply,
                     outcome.and(committed.clone().map_err(NodeError::from)),
                 );
@@ -422,14 +438,14 @@ impl Pending {
 }
 
 /// The error for a topic change that was applied although the assignment write failed.
-fn behind(error: &OwnedError) -> TopicError {
+fn assignment_error(error: &OwnedError) -> TopicError {
     match error {
         OwnedError::Stale => TopicError::NotController,
         error => TopicError::Unavailable(error.to_string()),
     }
 }
 
-fn answer<T>(reply: Reply<T>, outcome: T) {
+fn respond<T>(reply: Reply<T>, outcome: T) {
     if reply.send(outcome).is_err() {
         tracing::trace!("response dropped; the caller is gone");
     }

@@ -3,21 +3,22 @@
 use std::collections::BTreeMap;
 
 use store_adapter::runtime::Env;
-use store_adapter::volume::owned::{Area, OwnedError, OwnedFiles, PresentOwner};
+use store_adapter::volume::owned::{Area, CurrentOwner, OwnedError, OwnedFiles};
 use tokio::sync::{mpsc, oneshot};
 
 use super::NodeError;
 
-type Found = Result<Option<PresentOwner>, OwnedError>;
+type OwnerResult = Result<Option<CurrentOwner>, OwnedError>;
 
 /// A handle of the task, which ends when the last one is dropped. Its queue is bounded by the
 /// requests that the broker admits.
 #[derive(Debug, Clone)]
-pub(super) struct Owners(mpsc::UnboundedSender<(Area, oneshot::Sender<Found>)>);
+pub(super) struct OwnerReader(mpsc::UnboundedSender<(Area, oneshot::Sender<OwnerResult>)>);
 
-impl Owners {
+impl OwnerReader {
     pub(super) fn start(env: &Env, owned: OwnedFiles) -> Self {
-        let (requests, mut queue) = mpsc::unbounded_channel::<(Area, oneshot::Sender<Found>)>();
+        let (requests, mut queue) =
+            mpsc::unbounded_channel::<(Area, oneshot::Sender<OwnerResult>)>();
         let task = async move {
             let mut taken = Vec::new();
             while queue.recv_many(&mut taken, 1024).await > 0 {
@@ -39,7 +40,7 @@ impl Owners {
     }
 
     /// Returns the area's owner, from a read that begins after this call (`INV-V2`).
-    pub(super) async fn read(&self, area: Area) -> Result<Option<PresentOwner>, NodeError> {
+    pub(super) async fn read(&self, area: Area) -> Result<Option<CurrentOwner>, NodeError> {
         let (reply, found) = oneshot::channel();
         self.0.send((area, reply)).map_err(|_| NodeError::Stopped)?;
         Ok(found.await.map_err(|_| NodeError::Stopped)??)

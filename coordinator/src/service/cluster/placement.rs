@@ -132,7 +132,7 @@ fn next_slots(
     let mut before = old.iter();
     let slot = |(slot, owner): (u32, &Option<BrokerId>)| {
         let before = before.next();
-        let (broker, epoch) = raise(
+        let (broker, epoch) = owner_and_epoch(
             before.map(|before| (before.broker, before.epoch)),
             owner.unwrap_or(controller),
             FIRST_SLOT_EPOCH,
@@ -148,7 +148,11 @@ fn next_slots(
 }
 
 /// Returns the owner and its epoch, which is incremented if the owner changes.
-fn raise(before: Option<(BrokerId, u32)>, owner: BrokerId, first: u32) -> (BrokerId, u32) {
+fn owner_and_epoch(
+    before: Option<(BrokerId, u32)>,
+    owner: BrokerId,
+    first: u32,
+) -> (BrokerId, u32) {
     match before {
         None => (owner, first),
         Some((broker, epoch)) if broker == owner => (owner, epoch),
@@ -169,7 +173,7 @@ fn partitions(
     let entry = |name: &str, partition: u32, shard: ShardId| {
         let before = before.get(&(name, partition));
         let owner = shards.get(usize::try_from(shard.0).ok()?)?.broker;
-        let (broker, epoch) = raise(
+        let (broker, epoch) = owner_and_epoch(
             before.map(|before| (before.broker, before.epoch)),
             owner,
             FIRST_LEADER_EPOCH,
@@ -189,10 +193,10 @@ fn partitions(
         entries.extend(numbered.filter_map(|(n, shard)| entry(&topic.name, n, *shard)));
     }
     // A corrupt topic's partitions are unknown, so keep its entries until it is repaired.
-    let damaged = old
+    let corrupt = old
         .iter()
         .filter(|old| inputs.topics.is_damaged(&old.topic));
-    entries.extend(damaged.cloned());
+    entries.extend(corrupt.cloned());
     entries.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     entries
 }
@@ -239,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_broker_owns_everything_and_keeps_it_over_a_restart() {
+    fn single_broker_keeps_all_areas_across_restart() {
         let topics = topics(&[("a", &[0, 1]), ("b", &[0])]);
         let first = next(None, &inputs(&topics, 3, 1));
         assert_eq!(first.assignment_version, 1);
@@ -258,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn another_broker_takes_all_with_higher_epochs() {
+    fn takeover_moves_all_areas_with_higher_epochs() {
         let topics = topics(&[("a", &[0])]);
         let first = next(None, &inputs(&topics, 0, 1));
         let second = next(Some(&first), &inputs(&topics, 1, 2));
@@ -269,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_broker_keeps_its_epochs_on_record() {
+    fn stopped_broker_keeps_its_areas_and_epochs() {
         let topics = topics(&[("a", &[0])]);
         let first = next(None, &inputs(&topics, 0, 1));
         let stopped = Inputs {
@@ -293,17 +297,17 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_topic_keeps_its_entries() {
-        let whole = topics(&[("a", &[0]), ("b", &[0])]);
-        let first = next(None, &inputs(&whole, 0, 1));
-        let mut damaged = topics(&[("b", &[0])]);
-        damaged.set_damaged("a", true);
-        let second = next(Some(&first), &inputs(&damaged, 0, 2));
+    fn corrupt_topic_keeps_its_partition_entries() {
+        let intact = topics(&[("a", &[0]), ("b", &[0])]);
+        let first = next(None, &inputs(&intact, 0, 1));
+        let mut corrupt = topics(&[("b", &[0])]);
+        corrupt.set_corrupt("a", true);
+        let second = next(Some(&first), &inputs(&corrupt, 0, 2));
         assert_eq!(second.partitions, first.partitions);
     }
 
     #[test]
-    fn a_second_broker_gets_new_shards_and_later_those_of_a_draining_one() {
+    fn second_broker_gets_new_shards_then_those_of_draining_broker() {
         use Health::{Alive, Draining};
         let topics = topics(&[("a", &[0, 0, 0])]);
         let with = |old: &AssignmentFile, health: [Option<Health>; 2]| {
@@ -314,12 +318,12 @@ mod tests {
             };
             next(Some(old), &inputs)
         };
-        let lone = next(None, &inputs(&topics, 0, 1));
-        assert_eq!(with(&lone, [Some(Alive), None]).brokers.len(), 1);
-        let joined = with(&lone, [Some(Alive), Some(Alive)]);
+        let single = next(None, &inputs(&topics, 0, 1));
+        assert_eq!(with(&single, [Some(Alive), None]).brokers.len(), 1);
+        let joined = with(&single, [Some(Alive), Some(Alive)]);
         let brokers: Vec<i32> = joined.shards.iter().map(|shard| shard.broker.0).collect();
         assert_eq!(brokers, [0, 0, 1, 1, 0, 1, 0, 1]);
-        assert_eq!(joined.txn_slots, lone.txn_slots);
+        assert_eq!(joined.txn_slots, single.txn_slots);
         assert_eq!(with(&joined, [Some(Alive), None]).shards, joined.shards);
         let drained = with(&joined, [Some(Draining), Some(Alive)]);
         assert_eq!(owners(&drained.txn_slots), [(1, 2); 50]);

@@ -25,9 +25,9 @@ use crate::service::groups::{FoundGroup, GroupFiles as _};
 use crate::service::txns::SlotFiles as _;
 use crate::volume::format::{
     Extra, GROUP_SLOTS, GroupOffsetsFile, IdBlockFile, Manifest, PartitionEntry, ProducerSnapshot,
-    Role, SlotEntry, TxnEntryFile, TxnIndexSnapshot, Writer,
+    Role, SlotEntry, SnapshotWriter, TxnEntryFile, TxnIndexSnapshot,
 };
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 /// How many producer IDs to skip after the highest one in the store. Running producers may hold IDs
 /// for which the store has no batch.
@@ -103,8 +103,10 @@ impl StoreContents {
             entry.state,
             TxnState::PrepareCommit | TxnState::PrepareAbort
         );
-        let ends_it = (is_decided || !entry.owed.is_empty()) && entry.txn_seq <= txn_seq + 1;
-        (self.open.contains(&entry.pid) && !ends_it).then_some("it has an open transaction")
+        let will_write_marker =
+            (is_decided || !entry.owed.is_empty()) && entry.txn_seq <= txn_seq + 1;
+        (self.open.contains(&entry.pid) && !will_write_marker)
+            .then_some("it has an open transaction")
     }
 
     /// A log that the store lacks starts again at 0.
@@ -121,7 +123,7 @@ impl StoreContents {
             if all.is_deleted(id.topic) || old.iter().any(|it| it.partitions() > id.partition) {
                 continue;
             }
-            let mut topic = old.unwrap_or_else(|| adopted(&all, id.topic, &log.name));
+            let mut topic = old.unwrap_or_else(|| recovered_topic(&all, id.topic, &log.name));
             for partition in topic.partitions()..=id.partition {
                 let log = self.logs.get(&LogId { partition, ..*id });
                 topic.shards.push(log.map_or(ShardId(0), |it| it.shard));
@@ -134,7 +136,7 @@ impl StoreContents {
 }
 
 /// A recovered topic, still without partitions. Its configs are unknown, so retention is off.
-fn adopted(topics: &TopicIndex, id: Uuid, name: &str) -> Topic {
+fn recovered_topic(topics: &TopicIndex, id: Uuid, name: &str) -> Topic {
     let name = match topic_limits::check_new(topics, name, 1) {
         Ok(()) => name.to_owned(),
         Err(_) => format!("{name:.200}-{}", id.simple()),
@@ -156,7 +158,7 @@ fn adopted(topics: &TopicIndex, id: Uuid, name: &str) -> Topic {
 /// One finding or change made by [`recover`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Recovered {
+pub struct RecoveryNote {
     /// The kind of thing, such as `topic`.
     pub kind: &'static str,
     /// Its name.
@@ -176,7 +178,7 @@ pub async fn recover(
     (volume, host): (&Arc<dyn Volume>, Arc<dyn Host>),
     cluster_id: &str,
     store: &StoreContents,
-) -> Outcome<Vec<Recovered>> {
+) -> Outcome<Vec<RecoveryNote>> {
     let broker = audit::lowest_broker(volume).await?;
     let node = match audit::start(env, (volume, host), broker, Some(cluster_id)).await {
         Err(
@@ -207,13 +209,13 @@ struct Recovery<'a> {
     /// The topics that the volume had before recovery.
     topics: Arc<TopicIndex>,
     store: &'a StoreContents,
-    report: Vec<Recovered>,
+    report: Vec<RecoveryNote>,
 }
 
 impl Recovery<'_> {
     fn note(&mut self, kind: &'static str, name: &str, what: String) {
         let name = name.to_owned();
-        self.report.push(Recovered { kind, name, what });
+        self.report.push(RecoveryNote { kind, name, what });
     }
 
     async fn as_broker(&mut self, node: &ClusterNode) -> Outcome {
@@ -245,14 +247,14 @@ impl Recovery<'_> {
         self.groups(node, &forgotten).await?;
         for entry in SharedFiles(node.volume()).queues().await?.0 {
             if forgotten.contains(&entry.pid.0) {
-                let path = Place::MarkerQueue(entry.to, entry.pid, entry.epoch).path();
-                self.files.remove_if_there(&path).await?;
+                let path = StateFile::MarkerQueue(entry.to, entry.pid, entry.epoch).path();
+                self.files.remove_if_exists(&path).await?;
                 self.files.volume.sync_dir(&path.parent()).await?;
             }
         }
         for (slot, file) in changed {
             let claim = slots.claim_of(slot).ok_or("lost a transaction slot")?;
-            let path = Place::TxnSlot(slot).path();
+            let path = StateFile::TxnSlot(slot).path();
             self.files.replace(&claim, &path, &file).await?;
         }
         Ok(())
@@ -278,7 +280,7 @@ impl Recovery<'_> {
         let Some(known) = known.filter(|known| *known > end) else {
             return Ok(());
         };
-        let writer = Writer {
+        let writer = SnapshotWriter {
             leader_epoch: LeaderEpoch(0),
             topic_id: topic.id,
         };
@@ -362,7 +364,7 @@ impl Recovery<'_> {
     async fn producer_ids(&mut self) -> Outcome {
         for (&broker, &highest) in &self.store.ids {
             let claim = self.owned.claim_next(Area::Broker(broker), broker, None);
-            let (claim, path) = (claim.await?, Place::ProducerIds(broker).path());
+            let (claim, path) = (claim.await?, StateFile::ProducerIds(broker).path());
             let old: IdBlockFile = self.files.read(&claim, &path).await?.unwrap_or_default();
             if old.next_block <= highest {
                 let next_block = highest + ID_MARGIN;

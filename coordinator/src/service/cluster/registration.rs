@@ -14,14 +14,14 @@ use store_adapter::local::Host;
 use store_adapter::volume::owned::{Claim, OwnedError};
 use store_adapter::volume::{DirEntry, VolumeError};
 
-use super::boot::Ports;
+use super::boot::NodeContext;
 use super::error::StartError;
 use super::files::Files;
-use super::liveness::{Others, Watched};
+use super::liveness::{OtherBrokers, WatchedBroker};
 use super::membership;
-use super::watcher::HEARTBEAT;
+use super::watcher::HEARTBEAT_INTERVAL;
 use crate::volume::format::{self, Extra, Format, FormatError, MemberInfo, Registration};
-use crate::volume::layout::{self, Place};
+use crate::volume::layout::{self, StateFile};
 
 /// How often startup polls a registration while it waits for a heartbeat.
 const WATCH_STEP: Duration = Duration::from_millis(100);
@@ -31,18 +31,18 @@ const PID_NAMESPACE: &str = "pidNamespace";
 
 /// Whether the process that wrote a registration is still running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum ProcessState {
     /// The process has ended.
-    Gone,
+    Ended,
     /// The process is running.
-    Runs,
+    Running,
     /// The process is not visible from this host, so its heartbeat must be watched.
-    Watch,
+    Unknown,
 }
 
-fn judge(found: &Registration, host: &dyn Host) -> Verdict {
+fn process_state(found: &Registration, host: &dyn Host) -> ProcessState {
     if found.stopped {
-        return Verdict::Gone;
+        return ProcessState::Ended;
     }
     let boot_id = host.boot_id();
     let here = !boot_id.is_empty() && found.boot_id == boot_id && found.host == host.name();
@@ -51,106 +51,122 @@ fn judge(found: &Registration, host: &dyn Host) -> Verdict {
     // Containers may share host name and boot id without seeing each other's processes.
     let namespace = found.extra.get(PID_NAMESPACE).and_then(Value::as_str);
     if !here || own || namespace.unwrap_or_default() != host.pid_namespace() {
-        Verdict::Watch
+        ProcessState::Unknown
     } else if host.is_running(found.pid, found.start_time) {
-        Verdict::Runs
+        ProcessState::Running
     } else {
-        Verdict::Gone
+        ProcessState::Ended
     }
 }
 
 /// A parsed registration, or the raw bytes of a corrupt one.
-type Found = Result<Registration, Bytes>;
+type RegistrationRead = Result<Registration, Bytes>;
 
 /// The result of scanning the registrations at startup.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
+pub(super) struct StartupScan {
     /// The highest heartbeat counter of this broker's earlier processes.
     pub(super) counter: u64,
-    pub(super) others: Others,
+    pub(super) others: OtherBrokers,
 }
 
-impl Survey {
+impl StartupScan {
     /// Records a running broker, or fails startup if it conflicts with this one.
-    fn runs(&mut self, ports: &Ports, found: Registration) -> Result<(), StartError> {
+    fn add_running(
+        &mut self,
+        context: &NodeContext,
+        found: Registration,
+    ) -> Result<(), StartError> {
         let (broker, host, pid) = (found.id, found.host.clone(), found.pid);
-        if broker == ports.config.broker_id {
+        if broker == context.config.broker_id {
             return Err(StartError::RunsAlready { broker, host, pid });
         }
-        let Some(own) = &ports.membership else {
+        let Some(own) = &context.membership else {
             return Err(StartError::NotAlone { broker, host, pid });
         };
-        let (own, listeners) = (own.info(&ports.config), &ports.config.listeners);
+        let (own, listeners) = (own.info(&context.config), &context.config.listeners);
         if let Some(why) = membership::conflict(&own, listeners, &found) {
             return Err(StartError::CannotJoin { broker, why });
         }
-        self.others.insert(broker, Watched::beating(found));
+        self.others.insert(broker, WatchedBroker::running(found));
         Ok(())
     }
 }
 
 /// Finds the running brokers. Fails if one has this broker's ID or is incompatible with it. A
 /// process that is not visible from this host is watched for two of its heartbeat intervals.
-pub(super) async fn survey(files: &Files, ports: &Ports) -> Result<Survey, StartError> {
+pub(super) async fn scan(files: &Files, context: &NodeContext) -> Result<StartupScan, StartError> {
     let before = read_all(files).await?;
-    let mut survey = Survey {
+    let mut result = StartupScan {
         counter: counter_of(before.get(&files.broker)),
-        others: Others::new(),
+        others: OtherBrokers::new(),
     };
-    let mut watched: BTreeMap<BrokerId, Found> = BTreeMap::new();
+    let mut watched: BTreeMap<BrokerId, RegistrationRead> = BTreeMap::new();
     for (id, found) in before {
-        let verdict = found.as_ref().map(|found| judge(found, &*ports.host));
-        match (verdict.unwrap_or(Verdict::Watch), found) {
-            (Verdict::Runs, Ok(found)) => survey.runs(ports, found)?,
-            (Verdict::Gone, Ok(found)) => {
-                drop(survey.others.insert(id, silent(found, Duration::MAX)));
+        let state = found
+            .as_ref()
+            .map(|found| process_state(found, &*context.host));
+        match (state.unwrap_or(ProcessState::Unknown), found) {
+            (ProcessState::Running, Ok(found)) => result.add_running(context, found)?,
+            (ProcessState::Ended, Ok(found)) => {
+                drop(
+                    result
+                        .others
+                        .insert(id, not_seen_running(found, Duration::MAX)),
+                );
             }
             (_, found) => drop(watched.insert(id, found)),
         }
     }
     let mut waited = Duration::ZERO;
-    while watched.values().any(|found| waited < 2 * period(found)) {
+    while watched
+        .values()
+        .any(|found| waited < 2 * heartbeat_interval(found))
+    {
         files.clock.sleep(WATCH_STEP).await;
         waited += WATCH_STEP;
         for (id, before) in watched.clone() {
             let now = read_one(files, id).await?;
             if id == files.broker {
-                survey.counter = survey.counter.max(counter_of(now.as_ref()));
+                result.counter = result.counter.max(counter_of(now.as_ref()));
             }
             if let Some(Ok(now)) = now.filter(|now| *now != before) {
                 watched.remove(&id);
                 if now.stopped {
-                    survey.others.insert(id, silent(now, Duration::MAX));
+                    result
+                        .others
+                        .insert(id, not_seen_running(now, Duration::MAX));
                 } else {
-                    survey.runs(ports, now)?;
+                    result.add_running(context, now)?;
                 }
             }
         }
     }
     let unknown = watched.into_iter();
-    (survey.others)
-        .extend(unknown.filter_map(|(id, found)| Some((id, silent(found.ok()?, waited)))));
-    survey.others.remove(&files.broker);
-    Ok(survey)
+    (result.others).extend(
+        unknown.filter_map(|(id, found)| Some((id, not_seen_running(found.ok()?, waited)))),
+    );
+    result.others.remove(&files.broker);
+    Ok(result)
 }
 
-fn silent(registration: Registration, silent: Duration) -> Watched {
-    Watched {
+fn not_seen_running(registration: Registration, not_seen_running: Duration) -> WatchedBroker {
+    WatchedBroker {
         registration,
-        silent,
+        silent_for: not_seen_running,
         seen: false,
     }
 }
 
 /// The interval between the heartbeats of a registration.
-fn period(found: &Found) -> Duration {
+fn heartbeat_interval(found: &RegistrationRead) -> Duration {
     let member = found.as_ref().ok().and_then(Registration::member);
-    member.map_or(HEARTBEAT, |member| {
+    member.map_or(HEARTBEAT_INTERVAL, |member| {
         Duration::from_millis(member.heartbeat_ms)
     })
 }
 
-fn counter_of(found: Option<&Found>) -> u64 {
+fn counter_of(found: Option<&RegistrationRead>) -> u64 {
     found
         .and_then(|found| found.as_ref().ok())
         .map_or(0, |registration| registration.counter)
@@ -158,16 +174,18 @@ fn counter_of(found: Option<&Found>) -> u64 {
 
 /// The broker IDs in a listing of the registration directory.
 pub(super) fn ids(listed: &[DirEntry]) -> impl Iterator<Item = BrokerId> {
-    let place = |entry: &DirEntry| Place::parse(&layout::brokers_dir().join(&entry.name));
+    let place = |entry: &DirEntry| StateFile::parse(&layout::brokers_dir().join(&entry.name));
     listed.iter().filter_map(move |entry| match place(entry) {
-        Some(Place::Broker(id)) => Some(id),
+        Some(StateFile::Broker(id)) => Some(id),
         _ => None,
     })
 }
 
-pub(super) async fn read_all(files: &Files) -> Result<BTreeMap<BrokerId, Found>, StartError> {
+pub(super) async fn read_all(
+    files: &Files,
+) -> Result<BTreeMap<BrokerId, RegistrationRead>, StartError> {
     let mut all = BTreeMap::new();
-    let listed = files.fresh_list(&layout::brokers_dir()).await?;
+    let listed = files.list_uncached(&layout::brokers_dir()).await?;
     for id in ids(&listed) {
         if let Some(found) = read_one(files, id).await? {
             all.insert(id, found);
@@ -178,8 +196,11 @@ pub(super) async fn read_all(files: &Files) -> Result<BTreeMap<BrokerId, Found>,
 
 /// Reads a registration without a claim. Corruption does not prevent startup, because the file
 /// holds no essential state and its broker rewrites it.
-pub(super) async fn read_one(files: &Files, id: BrokerId) -> Result<Option<Found>, VolumeError> {
-    let path = Place::Broker(id).path();
+pub(super) async fn read_one(
+    files: &Files,
+    id: BrokerId,
+) -> Result<Option<RegistrationRead>, VolumeError> {
+    let path = StateFile::Broker(id).path();
     let bytes = match files.volume.read(&path, Registration::LEN_MAX).await {
         Ok(bytes) => bytes,
         Err(VolumeError::NotFound { .. }) => return Ok(None),
@@ -192,11 +213,11 @@ pub(super) async fn read_one(files: &Files, id: BrokerId) -> Result<Option<Found
 pub(super) async fn register(
     files: &Files,
     claim: &Arc<Claim>,
-    ports: &Ports,
+    context: &NodeContext,
     counter: u64,
 ) -> Result<Heartbeat, StartError> {
-    let (host, config) = (&ports.host, &ports.config);
-    let path = Place::Broker(config.broker_id).path();
+    let (host, config) = (&context.host, &context.config);
+    let path = StateFile::Broker(config.broker_id).path();
     // Preserve unknown fields. This read also quarantines and reports a corrupt file.
     let old: Option<Registration> = match files.read(claim, &path).await {
         Ok(old) => old,
@@ -221,7 +242,7 @@ pub(super) async fn register(
         stopped: false,
         extra,
     };
-    let member = ports.membership.as_ref().map(|own| own.info(config));
+    let member = context.membership.as_ref().map(|own| own.info(config));
     registration.set_member(member.as_ref());
     claim.replace(&path, padded(&registration)?).await?;
     Ok(Heartbeat {
@@ -235,16 +256,16 @@ pub(super) async fn register(
 /// overwriting it in place never changes its length.
 fn padded(registration: &Registration) -> Result<Bytes, OwnedError> {
     const DIGITS_MAX: usize = 20;
-    let body = format::encode(registration).map_err(|error| damaged(registration, &error))?;
+    let body = format::encode(registration).map_err(|error| corrupt_error(registration, &error))?;
     let mut body = body.to_vec();
     let digits = registration.counter.to_string().len();
     body.resize(body.len() + DIGITS_MAX.saturating_sub(digits), b' ');
     Ok(body.into())
 }
 
-fn damaged(registration: &Registration, error: &FormatError) -> OwnedError {
+fn corrupt_error(registration: &Registration, error: &FormatError) -> OwnedError {
     OwnedError::Damaged {
-        path: Place::Broker(registration.id).path().to_string(),
+        path: StateFile::Broker(registration.id).path().to_string(),
         why: error.to_string(),
     }
 }
@@ -281,9 +302,9 @@ impl Heartbeat {
     /// With `repair`, a missing or corrupt registration is written again.
     pub(super) async fn beat(&mut self, files: &Files, repair: bool) -> Result<(), OwnedError> {
         self.registration.counter = self.registration.counter.saturating_add(1);
-        let raised = self.raise(files).await;
+        let written = self.write_counter(files).await;
         self.claim.check().await?;
-        match raised {
+        match written {
             Ok(found) if found == self.registration => return Ok(()),
             Ok(_) => {}
             Err(
@@ -291,21 +312,21 @@ impl Heartbeat {
             ) if repair => {}
             Err(error) => return Err(error),
         }
-        let path = Place::Broker(self.registration.id).path();
+        let path = StateFile::Broker(self.registration.id).path();
         self.claim.replace(&path, padded(&self.registration)?).await
     }
 
     /// Overwrites the counter in place, which needs neither free space nor an fsync, and returns
     /// what the file contains. Closing the file is what makes the write visible to other NFS hosts.
-    async fn raise(&self, files: &Files) -> Result<Registration, OwnedError> {
-        let path = Place::Broker(self.registration.id).path();
+    async fn write_counter(&self, files: &Files) -> Result<Registration, OwnedError> {
+        let path = StateFile::Broker(self.registration.id).path();
         let file = files.volume.open_write(&path).await;
         let file = file.map_err(OwnedError::NotApplied)?;
         let len = file.size().await.map_err(OwnedError::NotApplied)?;
         let len = usize::try_from(len.min(Registration::LEN_MAX)).unwrap_or(usize::MAX);
         let bytes = file.read_at(0, len).await.map_err(OwnedError::NotApplied)?;
         let found = format::decode::<Registration>(&bytes);
-        let mut found = found.map_err(|error| damaged(&self.registration, &error))?;
+        let mut found = found.map_err(|error| corrupt_error(&self.registration, &error))?;
         if found.instance != self.registration.instance {
             return Err(OwnedError::Stale);
         }
@@ -317,9 +338,9 @@ impl Heartbeat {
     /// Records a clean shutdown, so that the next process need not wait for a heartbeat.
     pub(super) async fn stopped(&mut self) -> Result<(), OwnedError> {
         self.registration.stopped = true;
-        let path = Place::Broker(self.registration.id).path();
+        let path = StateFile::Broker(self.registration.id).path();
         let body = format::encode(&self.registration);
-        let body = body.map_err(|error| damaged(&self.registration, &error))?;
+        let body = body.map_err(|error| corrupt_error(&self.registration, &error))?;
         self.claim.replace(&path, body).await
     }
 }
@@ -331,7 +352,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_of_another_pid_namespace_is_watched() {
+    fn process_in_other_pid_namespace_has_unknown_state() {
         let host = FixedHost {
             name: "h".to_owned(),
             boot_id: "b".to_owned(),
@@ -344,9 +365,9 @@ mod tests {
                 "startTime":1,"listeners":[],"version":"0"}"#,
         )
         .unwrap();
-        assert_eq!(judge(&found, &host), Verdict::Gone);
+        assert_eq!(process_state(&found, &host), ProcessState::Ended);
         let namespace = Value::from("pid:[7]");
         found.extra.insert(PID_NAMESPACE.to_owned(), namespace);
-        assert_eq!(judge(&found, &host), Verdict::Watch);
+        assert_eq!(process_state(&found, &host), ProcessState::Unknown);
     }
 }

@@ -22,11 +22,11 @@ use tokio::sync::oneshot;
 use super::controller::Controller;
 use super::files::Files;
 use super::node::Command;
-use super::watcher::Order;
+use super::watcher::WatcherCommand;
 use super::{ClusterNode, NodeError};
 use crate::machine::acl::{Acl, Acls};
 use crate::volume::format::{self, ClusterFile, Credential, Format, SecurityFile};
-use crate::volume::layout::{Place, security_path};
+use crate::volume::layout::{StateFile, security_path};
 
 const ACLS: &str = "acls";
 const CREDENTIALS: &str = "credentials";
@@ -35,7 +35,7 @@ const DECOY: &str = "decoy";
 const HEAD_LEN: usize = 96;
 
 /// The name of the `cluster.json` field that records that a file has been written.
-fn mark(name: &str) -> String {
+fn written_flag(name: &str) -> String {
     format!("{name}Written")
 }
 
@@ -102,7 +102,7 @@ impl Controller {
     /// Writes the decoy if there are credentials and there is no valid one. After a failure, the
     /// next change of the credentials or the assignment retries.
     pub(super) async fn prepare_decoy(&self) {
-        if self.cluster.extra.contains_key(&mark(CREDENTIALS))
+        if self.cluster.extra.contains_key(&written_flag(CREDENTIALS))
             && let Err(error) = self.write_decoy().await
         {
             tracing::warn!(%error, "failed to write the secret for unknown SCRAM users");
@@ -144,7 +144,7 @@ impl Controller {
         T: Ord + Clone + Serialize + DeserializeOwned,
     {
         let (path, max) = (security_path(name), SecurityFile::<T>::LEN_MAX);
-        let damaged = |why: String| NodeError::Damaged {
+        let corrupt = |why: String| NodeError::Damaged {
             path: path.to_string(),
             why,
         };
@@ -156,9 +156,9 @@ impl Controller {
             .await;
         created.map_err(OwnedError::NotApplied)?;
         let before = match self.files.claim().read(&path, max).await? {
-            Some(bytes) => decode(&bytes).map_err(damaged)?,
-            None if self.cluster.extra.contains_key(&mark(name)) => {
-                return Err(damaged("it is missing".to_owned()));
+            Some(bytes) => decode(&bytes).map_err(corrupt)?,
+            None if self.cluster.extra.contains_key(&written_flag(name)) => {
+                return Err(corrupt("it is missing".to_owned()));
             }
             None => BTreeSet::new(),
         };
@@ -175,7 +175,7 @@ impl Controller {
             return Ok(());
         }
         let written = |cluster: &mut ClusterFile| {
-            cluster.extra.insert(mark(name), Value::Bool(true));
+            cluster.extra.insert(written_flag(name), Value::Bool(true));
         };
         self.change_cluster(written).await
     }
@@ -183,9 +183,9 @@ impl Controller {
 
 /// A file's size and prefix when last read, used to detect changes.
 #[derive(Debug, Default)]
-struct Seen(Option<(u64, Bytes)>);
+struct ChangeDetector(Option<(u64, Bytes)>);
 
-impl Seen {
+impl ChangeDetector {
     /// The entries, if the file has changed.
     async fn poll<T>(&mut self, files: &Files, name: &str) -> Result<Option<BTreeSet<T>>, String>
     where
@@ -219,27 +219,28 @@ impl Seen {
 
 /// The watcher's change detection for the security files.
 #[derive(Debug)]
-pub(super) struct Follower {
-    acls: Seen,
-    credentials: Seen,
-    decoy: Seen,
+pub(super) struct SecurityFollower {
+    acls: ChangeDetector,
+    credentials: ChangeDetector,
+    decoy: ChangeDetector,
 }
 
-impl Follower {
+impl SecurityFollower {
     /// Creates a follower that treats a missing file as an error if `cluster.json` lists it.
     pub(super) async fn new(files: &Files) -> Result<Self, String> {
-        let path = Place::Cluster.path();
+        let path = StateFile::Cluster.path();
         let bytes = files.volume.read(&path, ClusterFile::LEN_MAX).await;
         let bytes = bytes.map_err(|error| format!("failed to read {path}: {error}"))?;
         let cluster = format::decode::<ClusterFile>(&bytes);
         let cluster = cluster.map_err(|error| format!("{path} is corrupt: {error}"))?;
         // No file has this size, so the first poll reads it.
         let unread = || (u64::MAX, Bytes::new());
-        let expected = |name| Seen(cluster.extra.contains_key(&mark(name)).then(unread));
+        let expected =
+            |name| ChangeDetector(cluster.extra.contains_key(&written_flag(name)).then(unread));
         Ok(Self {
             acls: expected(ACLS),
             credentials: expected(CREDENTIALS),
-            decoy: Seen::default(),
+            decoy: ChangeDetector::default(),
         })
     }
 
@@ -273,8 +274,8 @@ impl ClusterNode {
     /// Which file is corrupt, lost or unreadable.
     pub async fn follow_security(&self) -> Result<(), String> {
         let (reply, loaded) = oneshot::channel();
-        self.orders
-            .send(Order::FollowSecurity(reply))
+        self.watcher_commands
+            .send(WatcherCommand::FollowSecurity(reply))
             .unwrap_or_default();
         let stopped = |_| Err(NodeError::Stopped.to_string());
         loaded.await.unwrap_or_else(stopped)
@@ -282,7 +283,7 @@ impl ClusterNode {
 
     /// The current ACLs and credentials.
     pub fn security(&self) -> Arc<SecurityView> {
-        self.standing.security.read().clone()
+        self.state.security.read().clone()
     }
 
     /// Edits the ACLs; only the controller can. On success they are durable and in effect on this
@@ -309,7 +310,7 @@ impl ClusterNode {
     ) -> Result<R, NodeError> {
         let (reply, result) = oneshot::channel();
         let change = kind(Box::new(|entries| drop(reply.send(edit(entries)))));
-        let written = self.ask(|reply| Command::Security(change, reply)).await;
+        let written = self.request(|reply| Command::Security(change, reply)).await;
         written.unwrap_or(Err(NodeError::Stopped))?;
         self.refresh().await;
         result.await.map_err(|_| NodeError::Stopped)

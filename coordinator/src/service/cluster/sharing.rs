@@ -19,7 +19,7 @@ use super::view::{Assignment, ClusterView, Topic, TopicIndex};
 use crate::volume::format::{
     self, AssignmentFile, Catalog, CatalogTopic, Format, Health, SHARED_VERSION, SecretFile,
 };
-use crate::volume::layout::{self, Place};
+use crate::volume::layout::{self, StateFile};
 
 /// How long membership must be unchanged before rebalancing starts.
 const STABLE_FOR: Duration = Duration::from_secs(5);
@@ -92,8 +92,10 @@ impl Controller {
         if !self.is_shared() {
             let mut next = self.cluster.clone();
             next.version = SHARED_VERSION;
-            self.files.replace(&Place::Cluster.path(), &next).await?;
-            (self.cluster, self.cluster_unsettled) = (next, false);
+            self.files
+                .replace(&StateFile::Cluster.path(), &next)
+                .await?;
+            (self.cluster, self.cluster_uncertain) = (next, false);
             let partitions = self.topics.partitions();
             tracing::info!(
                 partitions,
@@ -130,7 +132,7 @@ pub(super) fn view_of(file: &AssignmentFile) -> Option<ClusterView> {
     let catalog = file.catalog()?;
     let (mut topics, mut dirs) = (TopicIndex::default(), TopicDirs::default());
     for topic in catalog.topics {
-        dirs.found(&topic.dir, Some(&topic.name));
+        dirs.record(&topic.dir, Some(&topic.name));
         topics.insert(Arc::new(Topic {
             id: topic.id,
             name: topic.name.into(),
@@ -140,7 +142,7 @@ pub(super) fn view_of(file: &AssignmentFile) -> Option<ClusterView> {
     }
     topics.dirs = dirs.suffixed().clone();
     for name in &catalog.corrupt {
-        topics.set_damaged(name, true);
+        topics.set_corrupt(name, true);
     }
     for id in catalog.deleted {
         topics.set_deleted(id);

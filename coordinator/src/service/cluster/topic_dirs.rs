@@ -15,16 +15,16 @@ use crate::volume::layout;
 pub(super) struct TopicDirs {
     /// Topics whose directory is their name.
     plain: BTreeSet<String>,
-    suffixed: Suffixed,
+    suffixed: SuffixedDirs,
     /// Every name in the volume's root directory, in lower case.
     taken: BTreeSet<String>,
 }
 
 /// The directories whose name has a `+N` suffix, by topic name. Clones share the map.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Suffixed(Arc<BTreeMap<String, String>>);
+pub(super) struct SuffixedDirs(Arc<BTreeMap<String, String>>);
 
-impl Suffixed {
+impl SuffixedDirs {
     /// The directory of a topic.
     pub(super) fn dir<'a>(&'a self, topic: &'a str) -> &'a str {
         self.0.get(topic).map_or(topic, String::as_str)
@@ -42,7 +42,7 @@ pub(super) fn topic_of(dir: &str) -> Option<&str> {
 
 impl TopicDirs {
     /// Records an entry of the root directory. `topic` is `None` unless it is a topic's directory.
-    pub(super) fn found(&mut self, name: &str, topic: Option<&str>) {
+    pub(super) fn record(&mut self, name: &str, topic: Option<&str>) {
         self.taken.insert(name.to_ascii_lowercase());
         match topic {
             Some(topic) if topic == name => drop(self.plain.insert(topic.to_owned())),
@@ -68,7 +68,7 @@ impl TopicDirs {
             let free = suffixed.find(|dir| !self.taken.contains(&dir.to_ascii_lowercase()));
             dir = free.unwrap_or(dir);
         }
-        self.found(&dir, Some(topic));
+        self.record(&dir, Some(topic));
     }
 
     /// Every topic name that has a directory.
@@ -80,7 +80,7 @@ impl TopicDirs {
             .collect()
     }
 
-    pub(super) fn suffixed(&self) -> &Suffixed {
+    pub(super) fn suffixed(&self) -> &SuffixedDirs {
         &self.suffixed
     }
 }

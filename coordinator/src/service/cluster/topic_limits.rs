@@ -20,7 +20,7 @@ pub(super) fn check_new(
         let name = name.to_owned();
         return Err(TopicError::Damaged { name });
     }
-    match topics.alike(name) {
+    match topics.colliding_name(name) {
         Some(existing) if **existing == *name => {
             let name = name.to_owned();
             return Err(TopicError::AlreadyExists { name });
@@ -40,11 +40,15 @@ pub(super) fn check_new(
 }
 
 /// Checks that a topic can grow to `total` partitions.
-pub(super) fn check_more(topics: &TopicIndex, id: Uuid, total: u32) -> Result<(), TopicError> {
+pub(super) fn check_added_partitions(
+    topics: &TopicIndex,
+    id: Uuid,
+    total: u32,
+) -> Result<(), TopicError> {
     let topic = topics.by_id(id).ok_or(TopicError::UnknownId { id })?;
-    let have = topic.partitions();
-    if total <= have {
-        return Err(TopicError::NotMorePartitions { have });
+    let existing = topic.partitions();
+    if total <= existing {
+        return Err(TopicError::NotMorePartitions { have: existing });
     }
     check_partitions(topics.partitions() - topic.shards.len(), total)
 }
@@ -59,13 +63,16 @@ pub(super) fn check_configs(configs: &BTreeMap<String, String>) -> Result<(), To
 }
 
 /// Checks that a topic with `asked` partitions fits in a cluster that has `have` others.
-fn check_partitions(have: usize, asked: u32) -> Result<(), TopicError> {
-    if !(1..=TOPIC_PARTITIONS_MAX).contains(&asked) {
+fn check_partitions(existing: usize, requested: u32) -> Result<(), TopicError> {
+    if !(1..=TOPIC_PARTITIONS_MAX).contains(&requested) {
         let max = TOPIC_PARTITIONS_MAX;
-        return Err(TopicError::InvalidPartitions { asked, max });
+        return Err(TopicError::InvalidPartitions {
+            asked: requested,
+            max,
+        });
     }
-    let more = usize::try_from(asked).unwrap_or(usize::MAX);
-    if have.saturating_add(more) > PARTITIONS_MAX {
+    let more = usize::try_from(requested).unwrap_or(usize::MAX);
+    if existing.saturating_add(more) > PARTITIONS_MAX {
         let max = PARTITIONS_MAX;
         return Err(TopicError::TooManyPartitions { max });
     }
@@ -77,16 +84,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_takes_a_bounded_number_of_partitions() {
-        let refused = Err(TopicError::TooManyPartitions { max: 200_000 });
+    fn partition_limits_are_enforced() {
+        let rejected = Err(TopicError::TooManyPartitions { max: 200_000 });
         assert_eq!(check_partitions(199_999, 1), Ok(()));
-        assert_eq!(check_partitions(199_999, 2), refused);
-        assert_eq!(check_partitions(usize::MAX, 1), refused);
+        assert_eq!(check_partitions(199_999, 2), rejected);
+        assert_eq!(check_partitions(usize::MAX, 1), rejected);
         assert!(check_partitions(0, 10_000).is_ok());
-        for asked in [0, 10_001, u32::MAX] {
+        for requested in [0, 10_001, u32::MAX] {
             let max = 10_000;
-            let refused = Err(TopicError::InvalidPartitions { asked, max });
-            assert_eq!(check_partitions(0, asked), refused);
+            let rejected = Err(TopicError::InvalidPartitions {
+                asked: requested,
+                max,
+            });
+            assert_eq!(check_partitions(0, requested), rejected);
         }
     }
 }

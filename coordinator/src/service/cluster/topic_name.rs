@@ -45,7 +45,7 @@ pub fn validate(name: &str) -> Result<(), NameError> {
 }
 
 /// Normalizes a name for collision checks. Metric names replace `.` with `_`.
-pub(super) fn folded(name: &str) -> String {
+pub(super) fn normalize(name: &str) -> String {
     name.replace('.', "_")
 }
 
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_kafkas() {
+    fn validation_follows_kafka_rules() {
         for good in [
             "a",
             "A.b_c-9",
@@ -80,8 +80,8 @@ mod tests {
     }
 
     #[test]
-    fn dots_and_underscores_fold() {
-        assert_eq!(folded("a.b_c"), folded("a_b.c"));
-        assert_ne!(folded("a.b"), folded("a-b"));
+    fn dots_and_underscores_collide() {
+        assert_eq!(normalize("a.b_c"), normalize("a_b.c"));
+        assert_ne!(normalize("a.b"), normalize("a-b"));
     }
 }

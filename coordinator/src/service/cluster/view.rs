@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use store_adapter::ids::{BrokerId, LeaderEpoch, LogId, ShardId};
-use store_adapter::volume::owned::PresentOwner;
+use store_adapter::volume::owned::CurrentOwner;
 use uuid::Uuid;
 
 use super::features::{BrokerConfigs, FinalizedFeatures};
-use super::topic_dirs::Suffixed;
-use super::topic_name::folded;
+use super::topic_dirs::SuffixedDirs;
+use super::topic_name::normalize;
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{AssignmentFile, BrokerEntry, Health, SlotEntry};
 
@@ -44,10 +44,10 @@ pub struct TopicIndex {
     by_name: BTreeMap<Arc<str>, Arc<Topic>>,
     by_id: BTreeMap<Uuid, Arc<Topic>>,
     /// Names grouped by their normalized form. An older volume may have several per group.
-    alike: BTreeMap<String, BTreeSet<Arc<str>>>,
-    damaged: BTreeSet<String>,
+    by_normalized_name: BTreeMap<String, BTreeSet<Arc<str>>>,
+    corrupt: BTreeSet<String>,
     deleted: BTreeSet<Uuid>,
-    pub(super) dirs: Suffixed,
+    pub(super) dirs: SuffixedDirs,
 }
 
 impl TopicIndex {
@@ -79,12 +79,12 @@ impl TopicIndex {
     /// Whether a topic with this name exists but has corrupt files. Requests for it get a retriable
     /// error.
     pub fn is_damaged(&self, name: &str) -> bool {
-        self.damaged.contains(name)
+        self.corrupt.contains(name)
     }
 
     /// The names of topics with corrupt files.
     pub fn damaged(&self) -> impl Iterator<Item = &str> {
-        self.damaged.iter().map(String::as_str)
+        self.corrupt.iter().map(String::as_str)
     }
 
     /// Whether a tombstone proves that this topic was deleted. An ID that is neither in the index
@@ -112,14 +112,17 @@ impl TopicIndex {
     }
 
     /// Returns this name if the topic exists, otherwise an existing name that collides with it.
-    pub(super) fn alike(&self, name: &str) -> Option<&Arc<str>> {
-        let names = self.alike.get(&folded(name))?;
+    pub(super) fn colliding_name(&self, name: &str) -> Option<&Arc<str>> {
+        let names = self.by_normalized_name.get(&normalize(name))?;
         names.get(name).or_else(|| names.first())
     }
 
     pub(super) fn insert(&mut self, topic: Arc<Topic>) {
-        let alike = self.alike.entry(folded(&topic.name)).or_default();
-        alike.insert(topic.name.clone());
+        let names = self
+            .by_normalized_name
+            .entry(normalize(&topic.name))
+            .or_default();
+        names.insert(topic.name.clone());
         self.by_id.insert(topic.id, topic.clone());
         self.by_name.insert(topic.name.clone(), topic);
     }
@@ -127,20 +130,20 @@ impl TopicIndex {
     pub(super) fn remove(&mut self, topic: &Topic) {
         self.by_id.remove(&topic.id);
         self.by_name.remove(&topic.name);
-        let folded = folded(&topic.name);
-        if let Some(alike) = self.alike.get_mut(&folded) {
-            alike.remove(&topic.name);
-            if alike.is_empty() {
-                self.alike.remove(&folded);
+        let normalized = normalize(&topic.name);
+        if let Some(names) = self.by_normalized_name.get_mut(&normalized) {
+            names.remove(&topic.name);
+            if names.is_empty() {
+                self.by_normalized_name.remove(&normalized);
             }
         }
     }
 
-    pub(super) fn set_damaged(&mut self, name: &str, damaged: bool) {
-        if damaged {
-            self.damaged.insert(name.to_owned());
+    pub(super) fn set_corrupt(&mut self, name: &str, is_corrupt: bool) {
+        if is_corrupt {
+            self.corrupt.insert(name.to_owned());
         } else {
-            self.damaged.remove(name);
+            self.corrupt.remove(name);
         }
     }
 
@@ -221,12 +224,12 @@ impl Assignment {
     }
 
     /// Orders assignments from older to newer.
-    pub(super) fn age(&self) -> (u64, u64) {
+    pub(super) fn epoch_and_version(&self) -> (u64, u64) {
         (self.controller_epoch, self.version)
     }
 
     /// Whether it lists this process as a live broker.
-    pub(super) fn admits(&self, process: PresentOwner) -> bool {
+    pub(super) fn admits(&self, process: CurrentOwner) -> bool {
         self.brokers.iter().any(|entry| {
             entry.id == process.broker
                 && entry.instance() == Some(process.instance)

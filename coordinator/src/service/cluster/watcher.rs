@@ -10,19 +10,19 @@ use store_adapter::volume::VolumeError;
 use store_adapter::volume::owned::{Area, OwnedError, OwnedFiles};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::boot::Ports;
+use super::boot::NodeContext;
 use super::files::Files;
-use super::liveness::{self, Election, Others, Seat};
+use super::liveness::{self, ControllerRole, Election, OtherBrokers};
 use super::membership::{self, Member, Membership, Roster};
+use super::node_state::{self, NodeState, Writer};
 use super::registration::{self, Heartbeat};
-use super::security::Follower;
-use super::standing::{self, Standing, Writer};
+use super::security::SecurityFollower;
 use super::{ClusterView, sharing};
 use crate::volume::format::{self, AssignmentFile, Format, Health, Registration};
-use crate::volume::layout::{self, Place};
+use crate::volume::layout::{self, StateFile};
 
 /// The default interval between heartbeats.
-pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How many times per heartbeat interval a clustered broker polls the other brokers' files.
 const POLLS_PER_BEAT: u32 = 4;
 /// Length of the assignment's prefix that contains its controller epoch and version.
@@ -30,7 +30,7 @@ const HEAD_LEN: usize = 96;
 
 /// A command to the watcher. Queued refreshes are bounded by the requests that the broker admits.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum WatcherCommand {
     Refresh(oneshot::Sender<bool>),
     FollowSecurity(oneshot::Sender<Result<(), String>>),
     Peer(String),
@@ -41,10 +41,10 @@ pub(super) enum Order {
 /// State shared by the watcher and the node's main I/O task.
 #[derive(Debug, Clone)]
 pub(super) struct Shared {
-    pub(super) ports: Arc<Ports>,
+    pub(super) context: Arc<NodeContext>,
     pub(super) files: Files,
     pub(super) owned: OwnedFiles,
-    pub(super) standing: Arc<Standing>,
+    pub(super) state: Arc<NodeState>,
     pub(super) view: watch::Sender<Arc<ClusterView>>,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Shared {
 pub(super) struct Watcher {
     shared: Shared,
     heartbeat: Heartbeat,
-    others: Others,
+    others: OtherBrokers,
     election: Election,
     pub(super) roster: watch::Sender<Roster>,
     /// When the last successful heartbeat began.
@@ -61,19 +61,19 @@ pub(super) struct Watcher {
     is_beating: bool,
     watched_at: Duration,
     /// When the roster last changed, or the cluster last lacked a controller.
-    disturbed_at: Duration,
+    changed_at: Duration,
     /// Whether the cluster is idle, so that the next poll can wait for the next heartbeat.
-    is_resting: bool,
+    is_idle: bool,
     /// The beginning of the last assignment that was read, and whether the view includes it.
     head: (Bytes, bool),
     empty_since: Option<Duration>,
     /// The controller epoch under which the secret was read.
     secret_epoch: Option<u64>,
-    security: Option<Follower>,
+    security: Option<SecurityFollower>,
 }
 
 impl Watcher {
-    pub(super) fn new(shared: Shared, heartbeat: Heartbeat, others: Others) -> Self {
+    pub(super) fn new(shared: Shared, heartbeat: Heartbeat, others: OtherBrokers) -> Self {
         let now = shared.files.clock.monotonic();
         let watcher = Self {
             shared,
@@ -84,8 +84,8 @@ impl Watcher {
             beat_at: now,
             is_beating: true,
             watched_at: now,
-            disturbed_at: now,
-            is_resting: false,
+            changed_at: now,
+            is_idle: false,
             head: (Bytes::new(), false),
             empty_since: None,
             secret_epoch: None,
@@ -97,24 +97,26 @@ impl Watcher {
     }
 
     /// Runs until it is stopped or every handle is dropped.
-    pub(super) async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
-        let ports = self.shared.ports.clone();
-        let (clock, interval) = (&ports.env.clock, ports.heartbeat_interval());
+    pub(super) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<WatcherCommand>) {
+        let context = self.shared.context.clone();
+        let (clock, interval) = (&context.env.clock, context.heartbeat_interval());
         let (mut next_beat, mut taken) = (clock.monotonic(), Vec::new());
         loop {
             let mut refreshes = Vec::new();
-            for order in taken.drain(..) {
-                match order {
-                    Order::Refresh(reply) => refreshes.push(reply),
-                    Order::FollowSecurity(reply) => {
+            for command in taken.drain(..) {
+                match command {
+                    WatcherCommand::Refresh(reply) => refreshes.push(reply),
+                    WatcherCommand::FollowSecurity(reply) => {
                         reply.send(self.follow_security().await).unwrap_or_default();
                     }
-                    Order::Peer(address) => self.heartbeat.edit(|own| own.peer = Some(address)),
-                    Order::Drain if self.is_clustered() => {
+                    WatcherCommand::Peer(address) => {
+                        self.heartbeat.edit(|own| own.peer = Some(address))
+                    }
+                    WatcherCommand::Drain if self.is_clustered() => {
                         self.heartbeat.edit(|own| own.draining = true);
                     }
-                    Order::Drain => {}
-                    Order::Stop(reply) => {
+                    WatcherCommand::Drain => {}
+                    WatcherCommand::Stop(reply) => {
                         let stopped = self.heartbeat.stopped().await;
                         return reply.send(stopped).unwrap_or_default();
                     }
@@ -124,42 +126,40 @@ impl Watcher {
                 self.beat().await;
                 next_beat = clock.monotonic() + interval;
             }
-            let is_current = match ports.sharing() {
-                Some(membership) if self.shared.standing.is_running() => {
-                    self.watch(membership).await
-                }
-                _ => self.shared.standing.is_running(),
+            let is_current = match context.sharing() {
+                Some(membership) if self.shared.state.is_running() => self.watch(membership).await,
+                _ => self.shared.state.is_running(),
             };
             self.poll_security().await;
             for reply in refreshes {
                 reply.send(is_current).unwrap_or_default();
             }
             let mut wait = next_beat.saturating_sub(clock.monotonic());
-            if self.is_clustered() && !self.is_resting {
+            if self.is_clustered() && !self.is_idle {
                 wait = wait.min(interval / POLLS_PER_BEAT);
             }
             tokio::select! {
                 biased;
-                count = orders.recv_many(&mut taken, 1024) => if count == 0 { return },
+                count = commands.recv_many(&mut taken, 1024) => if count == 0 { return },
                 () = clock.sleep(wait) => {}
             }
         }
     }
 
     async fn follow_security(&mut self) -> Result<(), String> {
-        self.security = Some(Follower::new(&self.shared.files).await?);
+        self.security = Some(SecurityFollower::new(&self.shared.files).await?);
         self.poll_security().await;
-        let problem = self.shared.standing.security.read().problem.clone();
+        let problem = self.shared.state.security.read().problem.clone();
         problem.map_or(Ok(()), Err)
     }
 
     async fn poll_security(&mut self) {
         if let Some(follower) = &mut self.security {
-            let shown = &self.shared.standing.security;
-            let mut view = Arc::unwrap_or_clone(shown.read().clone());
+            let published = &self.shared.state.security;
+            let mut view = Arc::unwrap_or_clone(published.read().clone());
             follower.poll(&self.shared.files, &mut view).await;
             // The old copy is freed after the lock is released.
-            let _old = std::mem::replace(&mut *shown.write(), Arc::new(view));
+            let _old = std::mem::replace(&mut *published.write(), Arc::new(view));
         }
     }
 
@@ -170,19 +170,19 @@ impl Watcher {
         self.is_beating = error.is_none();
         match error {
             None => self.beat_at = began,
-            Some(OwnedError::Stale) => self.shared.standing.fence(),
+            Some(OwnedError::Stale) => self.shared.state.fence(),
             Some(_) => {}
         }
-        (self.shared.standing).wrote(Writer::Heartbeat, error.as_ref());
+        (self.shared.state).record_write(Writer::Heartbeat, error.as_ref());
     }
 
     /// Whether another broker may be running, or may have taken anything over.
     fn is_clustered(&self) -> bool {
-        let Some(membership) = self.shared.ports.sharing() else {
+        let Some(membership) = self.shared.context.sharing() else {
             return false;
         };
         let timeout = membership.session_timeout;
-        !self.shared.standing.is_leading()
+        !self.shared.state.is_controller()
             || (self.others.values()).any(|other| other.health(timeout) != Some(Health::Dead))
     }
 
@@ -190,34 +190,34 @@ impl Watcher {
     /// up to date.
     async fn watch(&mut self, membership: &Membership) -> bool {
         // Read the controller role first, so that its holder's registration is at least as new.
-        let seat = self.seat().await;
+        let role = self.read_controller_role().await;
         let now = self.shared.files.clock.monotonic();
         // Count time only while this broker's own heartbeat succeeds, and cap each step: a stalled
         // volume or a pause of this process must not make the others look dead.
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.watched_at, now));
         let (interval, timeout) = (membership.heartbeat_interval, membership.session_timeout);
-        let limit = interval / if self.is_resting { 1 } else { 2 };
+        let limit = interval / if self.is_idle { 1 } else { 2 };
         let elapsed = elapsed.min(limit) * u32::from(self.is_beating);
-        self.read_registrations(seat, elapsed).await;
-        self.publish(membership, seat, elapsed);
+        self.read_registrations(role, elapsed).await;
+        self.publish(membership, role, elapsed);
         let is_clustered = self.is_clustered();
         let must_follow = is_clustered || self.shared.view.borrow().assignment.is_shared;
         let is_current = !must_follow
-            || self.follow().await.unwrap_or_else(|error| {
+            || self.follow_assignment().await.unwrap_or_else(|error| {
                 tracing::debug!(%error, "failed to read the cluster assignment");
                 false
             });
-        let standing = &self.shared.standing;
+        let state = &self.shared.state;
         match (is_clustered, is_current) {
-            (false, _) => standing.set_lease(None),
-            (true, true) => standing.set_lease(Some(self.beat_at + timeout)),
+            (false, _) => state.set_lease(None),
+            (true, true) => state.set_lease(Some(self.beat_at + timeout)),
             // This was a single broker, and another one has replaced it.
-            (true, false) if !self.head.1 => standing.set_lease(Some(now)),
+            (true, false) if !self.head.1 => state.set_lease(Some(now)),
             (true, false) => {}
         }
-        self.is_resting = membership.polls_sparingly
+        self.is_idle = membership.polls_sparingly
             && is_current
-            && now >= self.disturbed_at + timeout
+            && now >= self.changed_at + timeout
             && !liveness::is_any_overdue(&self.others, (interval, timeout));
         self.read_secret().await;
         is_current
@@ -225,13 +225,13 @@ impl Watcher {
 
     /// Whether to skip reading the controller role. That is safe while idle, because the role
     /// cannot become vacant without a roster change, which ends the idle period.
-    fn skips_seat(&self) -> bool {
-        self.shared.standing.is_leading() || self.is_resting
+    fn skips_role_read(&self) -> bool {
+        self.shared.state.is_controller() || self.is_idle
     }
 
     /// Reads the state of the controller role; `None` if the read is skipped or fails.
-    async fn seat(&self) -> Option<Seat> {
-        if self.skips_seat() {
+    async fn read_controller_role(&self) -> Option<ControllerRole> {
+        if self.skips_role_read() {
             return None;
         }
         let owned = &self.shared.owned;
@@ -242,24 +242,24 @@ impl Watcher {
             Err(OwnedError::Damaged { .. }) => None,
             Err(_) => return None,
         };
-        Some(Seat {
+        Some(ControllerRole {
             holder,
             highest_claim,
         })
     }
 
-    async fn read_registrations(&mut self, seat: Option<Seat>, elapsed: Duration) {
+    async fn read_registrations(&mut self, role: Option<ControllerRole>, elapsed: Duration) {
         let files = &self.shared.files;
         // A listing may be stale or fail, so it is only one source of ids.
         let mut ids = BTreeSet::new();
-        if !self.is_resting || self.shared.standing.is_leading() {
+        if !self.is_idle || self.shared.state.is_controller() {
             let listed = files.volume.list(&layout::brokers_dir()).await;
             ids.extend(registration::ids(&listed.unwrap_or_default()));
         }
         ids.extend(self.others.keys());
         let view = self.shared.view.borrow().clone();
         ids.extend(view.assignment.brokers.iter().map(|broker| broker.id));
-        ids.extend(seat.and_then(|seat| Some(seat.holder?.broker)));
+        ids.extend(role.and_then(|role| Some(role.holder?.broker)));
         ids.remove(&files.broker);
         for id in ids {
             match registration::read_one(files, id).await {
@@ -271,27 +271,33 @@ impl Watcher {
         }
     }
 
-    fn publish(&mut self, membership: &Membership, seat: Option<Seat>, elapsed: Duration) {
+    fn publish(
+        &mut self,
+        membership: &Membership,
+        role: Option<ControllerRole>,
+        elapsed: Duration,
+    ) {
         let (own, members) = (self.shared.files.broker, self.members());
         let times = (membership.heartbeat_interval, membership.session_timeout);
-        let occupant = seat.and_then(|seat| seat.occupant(&members));
-        let is_vacant = occupant.is_none() && !self.skips_seat();
-        let rejected_by = occupant.filter(|one| one.is_live() && one.conflict.is_some());
-        let seat = seat.filter(|_| self.is_beating && !self.shared.standing.is_leading());
-        let bid = seat.and_then(|seat| self.election.step(own, seat, &members, elapsed, times));
+        let controller = role.and_then(|role| role.holding_member(&members));
+        let is_vacant = controller.is_none() && !self.skips_role_read();
+        let rejected_by = controller.filter(|one| one.is_live() && one.conflict.is_some());
+        let role = role.filter(|_| self.is_beating && !self.shared.state.is_controller());
+        let claim_number =
+            role.and_then(|role| self.election.step(own, role, &members, elapsed, times));
         let next = Roster {
             rejected_by: rejected_by.cloned(),
-            bid: bid.or(self.roster.borrow().bid),
+            claim_number: claim_number.or(self.roster.borrow().claim_number),
             members,
         };
         let changes = |roster: &mut Roster| std::mem::replace(roster, next) != *roster;
         if self.roster.send_if_modified(changes) || is_vacant {
-            self.disturbed_at = self.watched_at;
+            self.changed_at = self.watched_at;
         }
     }
 
     fn members(&self) -> Vec<Member> {
-        let (own, ports) = (self.heartbeat.registration(), &self.shared.ports);
+        let (own, context) = (self.heartbeat.registration(), &self.shared.context);
         let info = own.member();
         let member = |registration: &Registration, health, conflict| {
             let theirs = registration.member();
@@ -301,7 +307,7 @@ impl Watcher {
                 health,
                 listeners: registration.listeners.clone(),
                 version: registration.version.clone(),
-                shards: theirs.as_ref().map_or(ports.config.shards, |m| m.shards),
+                shards: theirs.as_ref().map_or(context.config.shards, |m| m.shards),
                 peer: theirs.and_then(|theirs| theirs.peer),
                 conflict,
             }
@@ -312,7 +318,7 @@ impl Watcher {
             Health::Alive
         };
         let mut members = vec![member(own, Some(health), None)];
-        if let (Some(membership), Some(info)) = (ports.sharing(), &info) {
+        if let (Some(membership), Some(info)) = (context.sharing(), &info) {
             members.extend(self.others.values().map(|other| {
                 let conflict = membership::conflict(info, &own.listeners, &other.registration);
                 let health = other.health(membership.session_timeout);
@@ -324,11 +330,11 @@ impl Watcher {
     }
 
     /// Publishes the assignment on the volume if it is newer. Returns whether the view includes it.
-    async fn follow(&mut self) -> Result<bool, VolumeError> {
-        let (files, path) = (&self.shared.files, Place::Assignment.path());
+    async fn follow_assignment(&mut self) -> Result<bool, VolumeError> {
+        let (files, path) = (&self.shared.files, StateFile::Assignment.path());
         let empty_since = self.empty_since.take();
         let head = files.volume.open(&path).await?.read_at(0, HEAD_LEN).await;
-        let age = self.shared.view.borrow().assignment.age();
+        let current = self.shared.view.borrow().assignment.epoch_and_version();
         // On NFS that read fails if the file was just replaced.
         if head.is_ok_and(|head| head == self.head.0) && self.head.1 {
             return Ok(true);
@@ -339,18 +345,18 @@ impl Watcher {
         self.empty_since = bytes.is_empty().then(|| empty_since.unwrap_or(now));
         if self
             .empty_since
-            .is_some_and(|since| now < since + HEARTBEAT)
+            .is_some_and(|since| now < since + HEARTBEAT_INTERVAL)
         {
             return Ok(false);
         }
         let head = bytes.slice(..bytes.len().min(HEAD_LEN));
         let is_included = match format::decode::<AssignmentFile>(&bytes) {
-            Ok(file) if (file.controller_epoch, file.assignment_version) <= age => true,
+            Ok(file) if (file.controller_epoch, file.assignment_version) <= current => true,
             Ok(file) => match sharing::view_of(&file) {
                 Some(view) => {
                     // Sync first: if a power cut undid this assignment, its epochs could be reused.
                     files.volume.sync_dir(&path.parent()).await?;
-                    standing::show(&self.shared.view, view);
+                    node_state::publish_view(&self.shared.view, view);
                     true
                 }
                 // Written by the controller of an unshared volume, which may be this process.
@@ -358,7 +364,9 @@ impl Watcher {
             },
             Err(error) => {
                 // Safety depends on claims, so the broker keeps serving with its last view.
-                files.damaged(&path, error.to_string(), Some(bytes)).await;
+                files
+                    .report_corrupt(&path, error.to_string(), Some(bytes))
+                    .await;
                 true
             }
         };
@@ -375,7 +383,7 @@ impl Watcher {
         }
         match sharing::read_secret(&self.shared.files).await {
             Ok(Some(secret)) => {
-                self.shared.standing.set_secret(secret);
+                self.shared.state.set_secret(secret);
                 self.secret_epoch = Some(assignment.controller_epoch);
             }
             Ok(None) => {}

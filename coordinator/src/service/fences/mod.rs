@@ -5,8 +5,8 @@
 //! returns (`INV-T4`), and on other brokers at their next poll. Fences apply only to data batches,
 //! never to markers, and do not change a partition's producer state.
 
-mod keeper;
 mod table;
+mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use self::table::FenceTable;
 
-use self::keeper::{Ask, Keeper};
+use self::worker::{Request, Worker};
 use crate::machine::txn::Fence;
 use crate::service::txns::{Done, FenceSink, PortError};
 use crate::volume::format::{FENCES_MAX, FencesFile};
@@ -58,7 +58,7 @@ pub trait LastUse: Send + Sync + Debug + 'static {
 #[derive(Debug, Clone)]
 pub struct Fences {
     table: Arc<FenceTable>,
-    asks: mpsc::UnboundedSender<Ask>,
+    requests: mpsc::UnboundedSender<Request>,
     failing: Arc<AtomicBool>,
 }
 
@@ -76,10 +76,10 @@ impl Fences {
         expiration_ms: i64,
         fences_max: usize,
     ) -> Self {
-        let (asks, asked) = mpsc::unbounded_channel();
+        let (requests, receiver) = mpsc::unbounded_channel();
         let table = Arc::new(FenceTable::default());
         let failing = Arc::<AtomicBool>::default();
-        let keeper = Keeper::new(
+        let keeper = Worker::new(
             env.clock.clone(),
             files,
             table.clone(),
@@ -87,11 +87,11 @@ impl Fences {
             fences_max,
             failing.clone(),
         );
-        let task = Box::pin(keeper.run(asked));
+        let task = Box::pin(keeper.run(receiver));
         drop(env.runtime.spawn_io("fences", task));
         Self {
             table,
-            asks,
+            requests,
             failing,
         }
     }
@@ -107,7 +107,7 @@ impl Fences {
     /// If this broker's file is corrupt, or cannot be read or replaced. The other brokers' fences
     /// still take effect.
     pub async fn load(&self) -> Result<(), FenceFileError> {
-        self.ask(|reply| Ask::Poll(None, reply)).await
+        self.request(|reply| Request::Poll(None, reply)).await
     }
 
     /// Like [`Fences::load`], but also drops expired fences. A fence expires when it was last
@@ -116,7 +116,7 @@ impl Fences {
     /// # Errors
     /// See [`Fences::load`].
     pub async fn poll(&self, uses: Arc<dyn LastUse>) -> Result<(), FenceFileError> {
-        self.ask(|reply| Ask::Poll(Some(uses), reply)).await
+        self.request(|reply| Request::Poll(Some(uses), reply)).await
     }
 
     /// Publishes fences. On success they are durable and in effect on this broker. Concurrent calls
@@ -126,17 +126,19 @@ impl Fences {
     /// If this broker's file is corrupt, or cannot be read or replaced. The write may have been
     /// applied.
     pub async fn publish(&self, fences: Vec<Fence>) -> Result<(), FenceFileError> {
-        self.ask(|reply| Ask::Publish(fences, reply)).await
+        self.request(|reply| Request::Publish(fences, reply)).await
     }
 
-    async fn ask(
+    async fn request(
         &self,
-        ask: impl FnOnce(oneshot::Sender<Result<(), FenceFileError>>) -> Ask,
+        make_request: impl FnOnce(oneshot::Sender<Result<(), FenceFileError>>) -> Request,
     ) -> Result<(), FenceFileError> {
         let stopped = || FenceFileError::Unavailable("the background task has stopped".to_owned());
-        let (reply, answer) = oneshot::channel();
-        self.asks.send(ask(reply)).map_err(|_| stopped())?;
-        answer.await.unwrap_or_else(|_| Err(stopped()))
+        let (reply, response) = oneshot::channel();
+        self.requests
+            .send(make_request(reply))
+            .map_err(|_| stopped())?;
+        response.await.unwrap_or_else(|_| Err(stopped()))
     }
 }
 

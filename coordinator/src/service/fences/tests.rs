@@ -68,7 +68,7 @@ fn start(files: &Arc<Fake>) -> Fences {
 }
 
 #[tokio::test]
-async fn a_fence_is_in_force_when_it_is_published() {
+async fn published_fence_takes_effect_and_survives_restart() {
     let files = Arc::new(Fake::default());
     let fences = start(&files);
     assert!(!stale(&fences, 7, 0));
@@ -85,20 +85,20 @@ async fn a_fence_is_in_force_when_it_is_published() {
         ..FencesFile::default()
     };
     files.others.lock().push((BrokerId(1), Arc::new(later)));
-    let again = start(&files);
-    assert!(!stale(&again, 7, 2));
-    again.load().await.unwrap();
-    assert!(stale(&again, 7, 4) && !stale(&again, 7, 5) && stale(&again, 9, 0));
-    let listed = again.table().list();
+    let restarted = start(&files);
+    assert!(!stale(&restarted, 7, 2));
+    restarted.load().await.unwrap();
+    assert!(stale(&restarted, 7, 4) && !stale(&restarted, 7, 5) && stale(&restarted, 9, 0));
+    let listed = restarted.table().list();
     assert_eq!(listed, [fence(7, 5), fence(9, 1)]);
 }
 
 #[tokio::test]
-async fn a_fence_whose_write_failed_is_written_again_and_not_reported_as_published() {
-    for happened in [false, true] {
+async fn fence_takes_effect_only_after_a_successful_write() {
+    for applied in [false, true] {
         let files = Arc::new(Fake::default());
         let fences = start(&files);
-        files.failures.lock().push(happened);
+        files.failures.lock().push(applied);
         fences.publish(vec![fence(7, 3)]).await.unwrap_err();
         assert!(!stale(&fences, 7, 2));
         // The file is rewritten even if it already has the fence, because the sync may have failed.
@@ -109,7 +109,7 @@ async fn a_fence_whose_write_failed_is_written_again_and_not_reported_as_publish
 }
 
 #[tokio::test]
-async fn who_could_not_publish_says_so_until_it_can() {
+async fn ready_fails_until_a_write_succeeds() {
     let files = Arc::new(Fake::default());
     let fences = start(&files);
     FenceSink::ready(&fences).await.unwrap();
@@ -123,7 +123,7 @@ async fn who_could_not_publish_says_so_until_it_can() {
 }
 
 #[tokio::test]
-async fn the_file_never_grows_beyond_what_is_read() {
+async fn oldest_fences_are_dropped_at_the_limit() {
     let files = Arc::new(Fake::default());
     let fences = Fences::start_bounded(&Env::real(), files.clone(), DAY_MS, 16);
     for pid in 0..100 {
@@ -138,7 +138,7 @@ async fn the_file_never_grows_beyond_what_is_read() {
 }
 
 #[tokio::test]
-async fn publications_share_a_write() {
+async fn concurrent_publishes_share_a_write() {
     let files = Arc::new(Fake::default());
     let fences = start(&files);
     let hold = Arc::new(Notify::new());
@@ -146,16 +146,16 @@ async fn publications_share_a_write() {
     let mut waiting = Vec::new();
     for pid in 0..50 {
         let (sink, published) = (fences.clone(), oneshot::channel());
-        let (tell, told) = published;
-        let task = async move { drop(tell.send(sink.publish(vec![fence(pid, 1)]).await)) };
+        let (sender, receiver) = published;
+        let task = async move { drop(sender.send(sink.publish(vec![fence(pid, 1)]).await)) };
         drop(Env::real().runtime.spawn("publish", Box::pin(task)));
-        waiting.push(told);
+        waiting.push(receiver);
         // Queue every request before the held write is released.
         tokio::task::yield_now().await;
     }
     hold.notify_one();
-    for told in waiting {
-        told.await.unwrap().unwrap();
+    for receiver in waiting {
+        receiver.await.unwrap().unwrap();
     }
     let writes = files.writes.lock().len();
     assert!(writes <= 3, "{writes} writes");
@@ -195,7 +195,7 @@ fn uses<const N: usize>(known: [(i64, i64); N]) -> Arc<Uses> {
 }
 
 #[tokio::test]
-async fn a_fence_counts_from_the_last_use_of_its_producer() {
+async fn fence_expiry_counts_from_last_producer_use() {
     let files = Arc::new(Fake::default());
     let now_ms = Env::real().clock.wall_ms();
     for pid in 7..=9 {

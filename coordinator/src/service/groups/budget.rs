@@ -33,22 +33,22 @@ pub const OFFSETS_BYTES_MAX: usize = 1 << 30;
 pub const PENDING_ALL_MAX: usize = 65_536;
 
 /// The most recently issued member IDs as (group, member), oldest first. Most have long rejoined.
-pub(super) type Expected = Mutex<VecDeque<(Arc<str>, Arc<str>)>>;
+pub(super) type IssuedIds = Mutex<VecDeque<(Arc<str>, Arc<str>)>>;
 
 impl Groups {
     /// Tracks the ID in a `MEMBER_ID_REQUIRED (79)` response, evicting the oldest at the limit.
-    pub(super) fn expect(&self, group: &str, reply: &Reply<JoinReply>) {
-        let Reply::Now(Err(refused)) = reply else {
+    pub(super) fn track_issued_id(&self, group: &str, reply: &Reply<JoinReply>) {
+        let Reply::Now(Err(rejection)) = reply else {
             return;
         };
-        if refused.error != GroupError::MemberIdRequired {
+        if rejection.error != GroupError::MemberIdRequired {
             return;
         }
         let oldest = {
-            let mut expected = self.shared.expected.lock();
-            expected.push_back((group.into(), Arc::clone(&refused.member_id)));
-            let too_many = expected.len() > self.shared.config.pending_max;
-            too_many.then(|| expected.pop_front()).flatten()
+            let mut issued = self.shared.issued_ids.lock();
+            issued.push_back((group.into(), Arc::clone(&rejection.member_id)));
+            let too_many = issued.len() > self.shared.config.pending_max;
+            too_many.then(|| issued.pop_front()).flatten()
         };
         let Some((group, member_id)) = oldest else {
             return;
@@ -60,48 +60,52 @@ impl Groups {
         let config = &self.shared.config.classic;
         let forgotten = state.classic.forget_pending(config, &member_id, self.now());
         if let Some(effects) = forgotten {
-            self.carry_out(&cell, &mut state, effects);
+            self.apply_decision(&cell, &mut state, effects);
             drop(state);
-            self.forget_missing(&group);
+            self.unload_if_missing(&group);
         }
     }
 
     /// Whether `grows` more bytes fit in the member budget. Concurrent requests may overshoot it.
-    pub(super) fn has_room(&self, grows: usize) -> bool {
-        grows <= self.room()
+    pub(super) fn fits_member_budget(&self, grows: usize) -> bool {
+        grows <= self.member_budget_left()
     }
 
-    pub(super) fn room(&self) -> usize {
-        let taken = self.shared.members_bytes.load(Ordering::Relaxed);
-        self.shared.config.members_bytes_max.saturating_sub(taken)
+    pub(super) fn member_budget_left(&self) -> usize {
+        let used = self.shared.members_bytes.load(Ordering::Relaxed);
+        self.shared.config.members_bytes_max.saturating_sub(used)
     }
 
     /// Checks that `growth` fits in the offset budget. Concurrent requests may overshoot it.
     ///
     /// # Errors
     /// [`GroupError::CoordinatorNotAvailable`] if not.
-    pub(super) fn check_offsets_room(
+    pub(super) fn check_offset_budget(
         &self,
         growth: impl FnOnce() -> usize,
     ) -> Result<(), GroupError> {
-        let taken = self.shared.offsets_bytes.load(Ordering::Relaxed);
+        let used = self.shared.offsets_bytes.load(Ordering::Relaxed);
         let max = self.shared.config.offsets_bytes_max;
-        if taken.saturating_add(BYTES_MAX) <= max {
+        if used.saturating_add(BYTES_MAX) <= max {
             // No group can grow by more than `BYTES_MAX`, so skip computing the growth.
             return Ok(());
         }
         let grows = growth();
-        if grows == 0 || taken.saturating_add(grows) <= max {
+        if grows == 0 || used.saturating_add(grows) <= max {
             return Ok(());
         }
         Err(GroupError::CoordinatorNotAvailable)
     }
 
     /// Updates both budgets with the group's current size.
-    pub(super) fn count_bytes(&self, cell: &GroupCell, state: &mut CellState) {
-        let there = !state.forgotten;
+    pub(super) fn update_budgets(&self, cell: &GroupCell, state: &mut CellState) {
+        let is_loaded = !state.unloaded;
         let count = |all: &AtomicUsize, counted: &mut usize, bytes: usize| {
-            let now = if there { bytes + cell.id().len() } else { 0 };
+            let now = if is_loaded {
+                bytes + cell.id().len()
+            } else {
+                0
+            };
             let before = std::mem::replace(counted, now);
             if now > before {
                 all.fetch_add(now - before, Ordering::Relaxed);

@@ -11,7 +11,9 @@ use tokio::sync::oneshot;
 
 use super::offset_state::OffsetState;
 use super::offsets::membership;
-use crate::machine::group::classic::{Answer, ClassicGroup, ClassicState, Effects, Fact, Token};
+use crate::machine::group::classic::{
+    ClassicGroup, ClassicState, DelayedResponse, Effects, GroupEvent, Token,
+};
 use crate::machine::group::classic::{JoinReply, Joined, SyncReply, Synced};
 use crate::machine::group::consumer::{ConsumerGroup, Roster};
 use crate::machine::group::offsets::{Change, PrepareError};
@@ -20,7 +22,7 @@ use crate::machine::txn::Traces;
 
 /// How long a loaded group waits for members that its file does not list. They send a heartbeat
 /// every third of their session timeout, which is 45 s by Kafka's default.
-pub(super) const AWAITED_MS: u64 = 60_000;
+pub(super) const REJOIN_WAIT_MS: u64 = 60_000;
 
 /// A group's ID and its in-memory state, under one lock.
 #[derive(Debug)]
@@ -43,9 +45,9 @@ pub struct CellState {
     /// The deadline under which the group is queued, in monotonic milliseconds.
     pub(super) queued: Option<u64>,
     /// The deadline for members from before the takeover to rejoin, in monotonic milliseconds.
-    awaited_until: Option<u64>,
+    rejoin_deadline: Option<u64>,
     /// The cell is no longer in the map: look the group up again.
-    pub(super) forgotten: bool,
+    pub(super) unloaded: bool,
     /// The slot was lost, so the cell is being removed from the map regardless of I/O in flight.
     pub(super) abandoned: bool,
     /// Bytes that this group has charged to the budget for members.
@@ -72,8 +74,8 @@ impl GroupCell {
                 offsets,
                 parked: BTreeMap::new(),
                 queued: None,
-                awaited_until: None,
-                forgotten: false,
+                rejoin_deadline: None,
+                unloaded: false,
                 abandoned: false,
                 counted_bytes: 0,
                 counted_offsets: 0,
@@ -126,16 +128,16 @@ impl CellState {
     }
 
     /// The durable state, if it is a consumer group.
-    pub(super) fn shown_roster(&self) -> Option<&Arc<Roster>> {
+    pub(super) fn durable_roster(&self) -> Option<&Arc<Roster>> {
         self.consumer.as_ref()?;
         self.offsets.book.durable().roster.as_ref()
     }
 
     /// Drops all members. Pending joins and syncs fail with `error`.
-    pub(super) fn end_members(&mut self, group: &str, error: GroupError, now: Now) {
+    pub(super) fn drop_members(&mut self, group: &str, error: GroupError, now: Now) {
         let effects = self.classic.die(error, now);
-        self.run(group, effects);
-        (self.consumer, self.awaited_until) = (None, None);
+        self.apply_effects(group, effects);
+        (self.consumer, self.rejoin_deadline) = (None, None);
     }
 
     /// Whether requests should treat the group as nonexistent: it has no members, no offsets and no
@@ -156,24 +158,24 @@ impl CellState {
         if had_members {
             self.classic.note_former_members();
         }
-        self.awaited_until = had_members.then(|| now.mono_ms.saturating_add(AWAITED_MS));
+        self.rejoin_deadline = had_members.then(|| now.mono_ms.saturating_add(REJOIN_WAIT_MS));
     }
 
     /// Stops waiting for members from before the takeover once their deadline has passed.
-    pub(super) fn keep_time(&mut self, now: Now) {
-        self.awaited_until = self.awaited_until.filter(|until| now.mono_ms < *until);
+    pub(super) fn expire_rejoin_wait(&mut self, now: Now) {
+        self.rejoin_deadline = self.rejoin_deadline.filter(|until| now.mono_ms < *until);
     }
 
     /// Whether the group is waiting for members that its file does not list. The first one to
     /// rejoin starts a generation.
-    pub(super) fn is_awaiting(&self) -> bool {
+    pub(super) fn is_awaiting_rejoin(&self) -> bool {
         let unknown = self.classic.state() == ClassicState::Empty && self.classic.generation() == 0;
-        unknown && self.awaited_until.is_some()
+        unknown && self.rejoin_deadline.is_some()
     }
 
     /// The state that is reported to clients.
-    pub(super) fn shown_state(&self) -> ClassicState {
-        if self.is_awaiting() {
+    pub(super) fn reported_state(&self) -> ClassicState {
+        if self.is_awaiting_rejoin() {
             ClassicState::PreparingRebalance
         } else {
             self.classic.state()
@@ -191,7 +193,7 @@ impl CellState {
         }
         book.note_membership(&members);
         if let Some(generation) = self.classic.completed() {
-            book.note_generation(generation, &members);
+            book.record_generation(generation, &members);
         }
     }
 
@@ -201,20 +203,20 @@ impl CellState {
             return self.offsets.book.unchanged();
         };
         let members = membership(self);
-        self.offsets.book.note_roster(consumer.roster(), &members)
+        self.offsets.book.record_roster(consumer.roster(), &members)
     }
 
     /// Delays a JoinGroup response in a consumer group until its epoch is durable (INV-G3).
     pub(super) fn wait_for_epoch(&mut self, joined: Joined) -> oneshot::Receiver<JoinReply> {
         let (reply, wait) = oneshot::channel();
-        self.offsets.answer_join(reply, joined);
+        self.offsets.respond_to_join(reply, joined);
         wait
     }
 
     /// Delays a successful SyncGroup response until all earlier changes are durable.
     pub(super) fn wait_for_assignment(&mut self, synced: Synced) -> oneshot::Receiver<SyncReply> {
         let (reply, wait) = oneshot::channel();
-        self.offsets.answer_sync(reply, synced);
+        self.offsets.respond_to_sync(reply, synced);
         wait
     }
 
@@ -231,33 +233,33 @@ impl CellState {
     }
 
     /// Sends the state machine's responses and logs its events.
-    pub(super) fn run(&mut self, group: &str, effects: Effects) {
-        for answer in effects.answers {
-            self.answer(answer);
+    pub(super) fn apply_effects(&mut self, group: &str, effects: Effects) {
+        for response in effects.answers {
+            self.respond(response);
         }
-        for fact in &effects.facts {
-            log(group, fact);
-            if matches!(fact, Fact::Empty { .. }) {
+        for event in &effects.facts {
+            log(group, event);
+            if matches!(event, GroupEvent::Empty { .. }) {
                 self.store_members();
             }
         }
     }
 
-    fn answer(&mut self, answer: Answer) {
-        let heard = match answer {
-            Answer::Join(token, reply) => match self.parked.remove(&token) {
-                Some(Parked::Join(waits)) => waits.send(reply).is_ok(),
+    fn respond(&mut self, respond: DelayedResponse) {
+        let delivered = match respond {
+            DelayedResponse::Join(token, reply) => match self.parked.remove(&token) {
+                Some(Parked::Join(sender)) => sender.send(reply).is_ok(),
                 other => unexpected(token, other.is_some()),
             },
-            Answer::Sync(token, reply) => match self.parked.remove(&token) {
-                Some(Parked::Sync(waits)) => match reply {
-                    Ok(synced) => return self.offsets.answer_sync(waits, synced),
-                    Err(error) => waits.send(Err(error)).is_ok(),
+            DelayedResponse::Sync(token, reply) => match self.parked.remove(&token) {
+                Some(Parked::Sync(sender)) => match reply {
+                    Ok(synced) => return self.offsets.respond_to_sync(sender, synced),
+                    Err(error) => sender.send(Err(error)).is_ok(),
                 },
                 other => unexpected(token, other.is_some()),
             },
         };
-        if !heard {
+        if !delivered {
             tracing::trace!("response dropped; the caller is gone");
         }
     }
@@ -277,26 +279,26 @@ fn unexpected(token: Token, of_another_kind: bool) -> bool {
     false
 }
 
-fn log(group: &str, fact: &Fact) {
-    match fact {
-        Fact::Rebalancing { generation, reason } => {
+fn log(group: &str, event: &GroupEvent) {
+    match event {
+        GroupEvent::Rebalancing { generation, reason } => {
             tracing::info!(group, generation, reason, "group is rebalancing");
         }
-        Fact::Generation {
+        GroupEvent::Generation {
             generation,
             members,
         } => tracing::info!(group, generation, members, "group started a new generation"),
-        Fact::Stable { generation } => tracing::info!(group, generation, "group is stable"),
-        Fact::Empty { generation } => tracing::info!(group, generation, "group is empty"),
-        Fact::Removed { member, reason } => {
+        GroupEvent::Stable { generation } => tracing::info!(group, generation, "group is stable"),
+        GroupEvent::Empty { generation } => tracing::info!(group, generation, "group is empty"),
+        GroupEvent::Removed { member, reason } => {
             tracing::info!(group, %member, reason, "member removed from group");
         }
-        Fact::Replaced {
+        GroupEvent::Replaced {
             instance_id,
             old,
             new,
         } => tracing::info!(group, %instance_id, %old, %new, "static member replaced"),
-        Fact::Unassigned {
+        GroupEvent::Unassigned {
             generation,
             members,
         } => tracing::debug!(

@@ -8,8 +8,8 @@ use uuid::Uuid;
 use super::{CellState, Groups, Pending};
 use crate::machine::group::classic::{ClassicGroup, Effects};
 use crate::machine::group::consumer::{
-    Beat, ConsumerConfig, ConsumerError, ConsumerGroup, Heartbeat, Partition, Resolved, Revision,
-    Roster, Topics, Turn, by_name,
+    CallContext, ConsumerConfig, ConsumerError, ConsumerGroup, Heartbeat, HeartbeatReply,
+    Partition, Resolved, Revision, Roster, Topics, by_name,
 };
 use crate::machine::group::{GroupError, Now};
 use crate::service::cluster::ClusterView;
@@ -48,15 +48,15 @@ impl Groups {
         &self,
         group: &str,
         request: &Heartbeat,
-    ) -> Result<(Beat, Pending), ConsumerError> {
+    ) -> Result<(HeartbeatReply, Pending), ConsumerError> {
         self.admit(group)?;
-        let create = request.epoch == 0 || self.shared.slots.may_be_untold(group);
+        let create = request.epoch == 0 || self.shared.slots.may_have_unidentified_file(group);
         let decided = self.decide(group, create, |state, now| {
-            self.in_turn(group, state, now, |state, turn| {
+            self.with_context(group, state, now, |state, ctx| {
                 state.offsets.check_read()?;
-                let beat = heartbeat(group, state, request, turn)?;
+                let reply = heartbeat(group, state, request, ctx)?;
                 let stored = state.store_roster();
-                Ok((beat, state.offsets.pending(stored)?))
+                Ok((reply, state.offsets.pending(stored)?))
             })
         })?;
         decided.unwrap_or(Err(GroupError::GroupIdNotFound.into()))
@@ -85,7 +85,7 @@ impl Groups {
         };
         let state = cell.lock();
         state.offsets.check_read()?;
-        Ok(state.shown_roster().cloned())
+        Ok(state.durable_roster().cloned())
     }
 
     /// Groups partition numbers by topic name, omitting deleted topics.
@@ -108,47 +108,48 @@ impl Groups {
 
     /// Runs a decision on a consumer group and prepares its write. If only classic members remain,
     /// the group becomes a classic group; its file records that with the next generation.
-    pub(super) fn in_turn<R>(
+    pub(super) fn with_context<R>(
         &self,
         group: &str,
         state: &mut CellState,
         now: Now,
-        decide: impl FnOnce(&mut CellState, &mut Turn<'_>) -> R,
+        decide: impl FnOnce(&mut CellState, &mut CallContext<'_>) -> R,
     ) -> (R, Effects) {
         let (view, config) = (self.shared.routing.cluster(), self.consumer_config());
-        let mut turn = Turn::new(config, &view, now);
-        turn.room = self.room();
+        let mut ctx = CallContext::new(config, &view, now);
+        ctx.budget_left = self.member_budget_left();
         let all = view
             .as_ref()
             .map(|it| &it.broker_configs)
             .filter(|it| !it.is_empty());
         if let Some(own) = all.and_then(|it| it.get(&format!("{GROUP_CONFIGS_PREFIX}{group}"))) {
-            turn.timing = config.timing_of(own);
+            ctx.timing = config.timing_of(own);
         }
-        let reply = decide(state, &mut turn);
+        let reply = decide(state, &mut ctx);
         // If that fails now, the next decision or retention check tries again.
         state.store_roster().map(drop).unwrap_or_default();
         let (classic, mut effects) = (&self.shared.config.classic, Effects::default());
         let consumer = state.consumer.as_ref();
-        if let Some(generation) = consumer.and_then(|it| it.downgraded(classic.max_size, &turn)) {
+        if let Some(generation) = consumer.and_then(|it| it.downgraded(classic.max_size, &ctx)) {
             (state.classic, effects) = ClassicGroup::resume(generation, classic, now);
             state.consumer = None;
         }
-        effects.facts.splice(..0, turn.facts);
+        effects.facts.splice(..0, ctx.events);
         (reply, effects)
     }
 
-    /// Runs `decide` through `in_turn` if this is a consumer group, and otherwise returns `None`.
-    pub(super) fn on_consumers<R>(
+    /// Runs `decide` through `with_context` if this is a consumer group, and otherwise returns
+    /// `None`.
+    pub(super) fn with_consumer_group<R>(
         &self,
         group: &str,
         state: &mut CellState,
         now: Now,
-        decide: impl FnOnce(&mut ConsumerGroup, &mut Turn<'_>) -> R,
+        decide: impl FnOnce(&mut ConsumerGroup, &mut CallContext<'_>) -> R,
     ) -> Option<(R, Effects)> {
         state.consumer.as_ref()?;
-        let (reply, effects) = self.in_turn(group, state, now, |state, turn| {
-            Some(decide(state.consumer.as_mut()?, turn))
+        let (reply, effects) = self.with_context(group, state, now, |state, ctx| {
+            Some(decide(state.consumer.as_mut()?, ctx))
         });
         Some((reply?, effects))
     }
@@ -159,10 +160,10 @@ impl Groups {
         let Some(roster) = table.roster.clone() else {
             return state.restore_members(now);
         };
-        let ((), effects) = self.in_turn(group, state, now, |state, turn| {
-            state.consumer = Some(ConsumerGroup::restore(roster, table.empty_since_ms(), turn));
+        let ((), effects) = self.with_context(group, state, now, |state, ctx| {
+            state.consumer = Some(ConsumerGroup::restore(roster, table.empty_since_ms(), ctx));
         });
-        state.run(group, effects);
+        state.apply_effects(group, effects);
     }
 }
 
@@ -171,20 +172,20 @@ fn heartbeat(
     group: &str,
     state: &mut CellState,
     request: &Heartbeat,
-    turn: &mut Turn<'_>,
-) -> Result<Beat, ConsumerError> {
+    ctx: &mut CallContext<'_>,
+) -> Result<HeartbeatReply, ConsumerError> {
     if let Some(consumer) = &mut state.consumer {
-        return consumer.heartbeat(request, turn);
+        return consumer.heartbeat(request, ctx);
     }
     if request.epoch != 0 {
         return Err(GroupError::GroupIdNotFound.into());
     }
-    let mut consumer = ConsumerGroup::upgraded(&state.classic, turn).inspect_err(|error| {
+    let mut consumer = ConsumerGroup::upgraded(&state.classic, ctx).inspect_err(|error| {
         // Clients report only that the group does not exist.
         tracing::info!(group, %error, "rejected a member with the consumer protocol");
     })?;
-    let beat = consumer.heartbeat(request, turn)?;
-    state.end_members(group, GroupError::RebalanceInProgress, turn.now);
-    (state.classic, state.consumer) = (ClassicGroup::new(turn.now), Some(consumer));
-    Ok(beat)
+    let reply = consumer.heartbeat(request, ctx)?;
+    state.drop_members(group, GroupError::RebalanceInProgress, ctx.now);
+    (state.classic, state.consumer) = (ClassicGroup::new(ctx.now), Some(consumer));
+    Ok(reply)
 }

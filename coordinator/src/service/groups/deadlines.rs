@@ -34,7 +34,7 @@ pub(super) async fn run(env: Env, shared: Weak<Shared>, wake: Arc<Notify>) {
 impl Groups {
     /// Queues the group's next deadline. An earlier entry stays until it fires, so a heartbeat does
     /// not touch the queue.
-    pub(super) fn keep_deadline(&self, cell: &GroupCell, state: &mut CellState) {
+    pub(super) fn schedule_deadline(&self, cell: &GroupCell, state: &mut CellState) {
         let consumer = state
             .consumer
             .as_ref()
@@ -79,11 +79,12 @@ impl Groups {
             }
             state.queued = None;
             let effects =
-                match self.on_consumers(&group, &mut state, now, ConsumerGroup::on_deadline) {
+                match self.with_consumer_group(&group, &mut state, now, ConsumerGroup::on_deadline)
+                {
                     Some(((), effects)) => effects,
                     None => state.classic.on_deadline(&self.shared.config.classic, now),
                 };
-            self.carry_out(&cell, &mut state, effects);
+            self.apply_decision(&cell, &mut state, effects);
         }
     }
 }

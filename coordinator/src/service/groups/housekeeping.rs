@@ -10,7 +10,7 @@ use store_adapter::runtime::Env;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use super::offsets::{is_gone, is_stable, membership};
+use super::offsets::{is_stable, is_topic_deleted, membership};
 use super::writers::WriteQueue;
 use super::{CellState, Groups};
 use crate::machine::group::classic::ClassicState;
@@ -40,20 +40,22 @@ impl Housekeeper {
         let interval = self.groups.config().offsets.retention_check_interval;
         let mut topics = Arc::clone(&self.view.borrow_and_update().topics);
         let mut next = clock.monotonic() + interval;
-        let mut again: Option<Duration> = None;
+        let mut next_retry: Option<Duration> = None;
         while !self.queue.is_closed() {
             let now = clock.monotonic();
-            if again.is_some_and(|at| at <= now) {
-                again = self.queue.retry(now);
+            if next_retry.is_some_and(|at| at <= now) {
+                next_retry = self.queue.retry(now);
             }
             if next <= now {
                 next = now + interval;
-                self.check();
+                self.check_retention();
             }
-            let wait = again.map_or(next, |at| at.min(next)).saturating_sub(now);
+            let wait = next_retry
+                .map_or(next, |at| at.min(next))
+                .saturating_sub(now);
             let woken = tokio::select! {
                 biased;
-                () = self.queue.again.notified() => Woken::Failure,
+                () = self.queue.retry_scheduled.notified() => Woken::Failure,
                 changed = self.view.changed() => match changed {
                     Ok(()) => Woken::Topics,
                     Err(_) => return,
@@ -61,7 +63,7 @@ impl Housekeeper {
                 () = clock.sleep(wait) => Woken::Interval,
             };
             match woken {
-                Woken::Failure => again = self.queue.retry(clock.monotonic()),
+                Woken::Failure => next_retry = self.queue.retry(clock.monotonic()),
                 Woken::Topics => {
                     let now = Arc::clone(&self.view.borrow_and_update().topics);
                     self.topics_changed(&topics, &now);
@@ -83,30 +85,30 @@ impl Housekeeper {
             return;
         }
         let names: BTreeSet<&str> = gone.iter().map(|(name, _)| &**name).collect();
-        self.each(|_, state, _| {
+        self.for_each_group(|_, state, _| {
             // Older volumes store no topic ID, so their offsets are matched by name.
             let purged = state.offsets.book.purge(|name, id| match id {
                 Some(id) => names.contains(name) && gone.contains(&(name.into(), id)),
                 None => names.contains(name),
             });
-            log_unsettled(purged.err());
+            log_deferred(purged.err());
         });
     }
 
     /// The retention check: expires offsets and unloads vacant groups.
-    fn check(&self) {
+    fn check_retention(&self) {
         let config = self.groups.config().offsets.clone();
         let topics = Arc::clone(&self.view.borrow().topics);
         let mut vacant = Vec::new();
-        self.each(|group, state, now_ms| {
+        self.for_each_group(|group, state, now_ms| {
             if state.offsets.check().is_err() {
                 return;
             }
             let purged = state
                 .offsets
                 .book
-                .purge(|name, id| is_gone(&topics, name, id));
-            log_unsettled(purged.err());
+                .purge(|name, id| is_topic_deleted(&topics, name, id));
+            log_deferred(purged.err());
             state.store_members();
             expire(state, now_ms, config.retention_ms);
             let before_ms = now_ms.saturating_sub(config.producer_id_expiration_ms);
@@ -122,17 +124,17 @@ impl Housekeeper {
         }
     }
 
-    fn each(&self, mut look: impl FnMut(&Arc<str>, &mut CellState, i64)) {
+    fn for_each_group(&self, mut visit: impl FnMut(&Arc<str>, &mut CellState, i64)) {
         let now = self.groups.now();
         for cell in self.groups.cells() {
             let mut state = cell.lock();
-            if state.forgotten {
+            if state.unloaded {
                 continue;
             }
-            state.keep_time(now);
-            look(cell.id(), &mut state, now.wall_ms);
-            self.groups.count_bytes(&cell, &mut state);
-            if state.offsets.wants_queue() {
+            state.expire_rejoin_wait(now);
+            visit(cell.id(), &mut state, now.wall_ms);
+            self.groups.update_budgets(&cell, &mut state);
+            if state.offsets.try_mark_queued() {
                 self.queue.push(Arc::clone(&cell));
             }
         }
@@ -147,7 +149,7 @@ fn expire(state: &mut CellState, now_ms: i64, period_ms: i64) {
         .cloned()
         .collect();
     let members = membership(state);
-    let group = match (state.shown_state(), members.protocol_type) {
+    let group = match (state.reported_state(), members.protocol_type) {
         _ if state.has_consumers() => Retention::Stable(Some(&subscribed)),
         (ClassicState::Empty, Some(_)) => match members.empty_since_ms {
             Some(since) => Retention::EmptySince(since),
@@ -162,12 +164,12 @@ fn expire(state: &mut CellState, now_ms: i64, period_ms: i64) {
     match state.offsets.book.expire(now_ms, period_ms, group) {
         Ok(Some(_)) => tracing::info!("removed expired offsets of a group"),
         Ok(None) => {}
-        Err(error) => log_unsettled(Some(error)),
+        Err(error) => log_deferred(Some(error)),
     }
 }
 
 /// Logs a cleanup failure. The next retention check retries it.
-fn log_unsettled(error: Option<crate::machine::group::offsets::PrepareError>) {
+fn log_deferred(error: Option<crate::machine::group::offsets::PrepareError>) {
     if let Some(error) = error {
         tracing::debug!(%error, "offset cleanup deferred to the next check");
     }

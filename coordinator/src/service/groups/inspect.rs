@@ -38,20 +38,20 @@ impl Groups {
         let mut listed = Vec::new();
         for cell in self.cells() {
             let mut state = cell.lock();
-            if !state.offsets.check_seen()? || state.is_missing() {
+            if !state.offsets.check_read_attempted()? || state.is_missing() {
                 continue;
             }
-            state.keep_time(now);
-            let (group_type, shown) = match state.shown_roster() {
+            state.expire_rejoin_wait(now);
+            let (group_type, reported) = match state.durable_roster() {
                 Some(roster) => (GroupType::Consumer, roster.state()),
                 // Its first write is in flight.
                 None if state.consumer.is_some() => continue,
-                None => (GroupType::Classic, state.shown_state().name()),
+                None => (GroupType::Classic, state.reported_state().name()),
             };
             listed.push(ListedGroup {
                 group: Arc::clone(cell.id()),
                 group_type,
-                state: shown,
+                state: reported,
                 protocol_type: membership(&state).protocol_type.unwrap_or_default(),
             });
         }
@@ -71,13 +71,13 @@ impl Offsets {
     /// # Errors
     /// As [`Offsets::fetch`].
     pub fn table(&self, group: &str) -> Result<Option<Arc<OffsetTable>>, GroupError> {
-        let shown = self.on_cell(group, false, |state, _| {
+        let reported = self.with_cell(group, false, |state, _| {
             state.offsets.check()?;
             if state.is_missing() {
                 return Ok(None);
             }
             Ok(Some(state.offsets.book.durable_table()))
         })?;
-        shown.unwrap_or(Ok(None))
+        reported.unwrap_or(Ok(None))
     }
 }

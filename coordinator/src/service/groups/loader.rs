@@ -21,10 +21,10 @@ use super::{Groups, OffsetState};
 /// Maximum slots that are claimed concurrently.
 const CLAIMERS: usize = 8;
 /// The backoff before the first retry.
-pub(super) const AGAIN: Duration = Duration::from_millis(500);
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Maximum backoff before rereading a file whose group ID could not be read.
-const UNTOLD_AGAIN_MAX: Duration = Duration::from_secs(30);
+const IDENTIFY_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// The slots that the assignment gives to this broker.
 pub(super) type Assigned = BTreeMap<u32, OwnerEpoch>;
@@ -50,13 +50,17 @@ impl Loader {
     /// Follows `assigned` until its sender is dropped. The slots in `own` are already `Loading`.
     pub(super) async fn run(self, mut own: Assigned, mut assigned: watch::Receiver<Assigned>) {
         let (mut waiting, mut held) = (own.clone(), Held::new());
-        let mut untold_wait = AGAIN;
+        let mut identify_backoff = RETRY_BACKOFF;
         loop {
             self.claim(&mut waiting, &mut held).await;
-            self.take(&mut held).await;
+            self.discover_groups(&mut held).await;
             let is_loading = !waiting.is_empty() || !held.is_empty();
-            let has_untold = !self.groups.shared.slots.untold().is_empty();
-            let wait = if is_loading { AGAIN } else { untold_wait };
+            let has_unidentified = !self.groups.shared.slots.unidentified().is_empty();
+            let wait = if is_loading {
+                RETRY_BACKOFF
+            } else {
+                identify_backoff
+            };
             tokio::select! {
                 biased;
                 changed = assigned.changed() => {
@@ -67,10 +71,10 @@ impl Loader {
                     self.reassign(&own, &next, &mut waiting, &mut held).await;
                     own = next;
                 }
-                () = self.env.clock.sleep(wait), if is_loading || has_untold => {
+                () = self.env.clock.sleep(wait), if is_loading || has_unidentified => {
                     if !is_loading {
-                        untold_wait = (untold_wait * 2).min(UNTOLD_AGAIN_MAX);
-                        self.identify_the_rest().await;
+                        identify_backoff = (identify_backoff * 2).min(IDENTIFY_BACKOFF_MAX);
+                        self.retry_unidentified().await;
                     }
                 }
             }
@@ -86,12 +90,12 @@ impl Loader {
         held: &mut Held,
     ) {
         for (slot, _) in own.iter().filter(|(slot, by)| next.get(slot) != Some(by)) {
-            self.groups.lose(*slot);
+            self.groups.unload_slot(*slot);
             waiting.remove(slot);
             held.remove(slot);
         }
         let slots = &self.groups.shared.slots;
-        slots.finish_work().await;
+        slots.drain_io().await;
         for (slot, epoch) in next.iter().filter(|(slot, by)| own.get(slot) != Some(by)) {
             slots.begin(*slot, *epoch);
             waiting.insert(*slot, *epoch);
@@ -108,7 +112,7 @@ impl Loader {
                 }
                 Err(GroupFileError::Stale) => {
                     waiting.remove(&slot);
-                    self.groups.lose(slot);
+                    self.groups.unload_slot(slot);
                 }
                 Err(error) => tracing::warn!(
                     %error,
@@ -120,7 +124,7 @@ impl Loader {
     }
 
     /// Discovers the groups of claimed slots. A slot stays in `held` only if it needs a retry.
-    async fn take(&self, held: &mut Held) {
+    async fn discover_groups(&self, held: &mut Held) {
         if held.is_empty() {
             return;
         }
@@ -179,7 +183,7 @@ impl Loader {
                     Ok(Some(group)) => group,
                     Ok(None) => continue,
                     Err(GroupFileError::Stale) => {
-                        self.groups.lose(slot);
+                        self.groups.unload_slot(slot);
                         return true;
                     }
                     Err(error) => {
@@ -189,7 +193,7 @@ impl Loader {
                             name,
                             "failed to read the group id from an offsets file"
                         );
-                        self.groups.shared.slots.set_untold(slot, name);
+                        self.groups.shared.slots.mark_unidentified(slot, name);
                         continue;
                     }
                 },
@@ -212,13 +216,13 @@ impl Loader {
 
     /// Retries the files whose group ID was unreadable. Until it is identified or a client names
     /// it, such a group is not listed.
-    async fn identify_the_rest(&self) {
-        for (name, slot) in self.groups.shared.slots.untold() {
+    async fn retry_unidentified(&self) {
+        for (name, slot) in self.groups.shared.slots.unidentified() {
             match self.files.identify(slot, &name).await {
                 // The file stays marked as unidentified until a writer has read it.
                 Ok(Some(group)) => drop(self.make_cell(slot, &group)),
-                Ok(None) => self.groups.shared.slots.is_told(&name),
-                Err(GroupFileError::Stale) => self.groups.lose(slot),
+                Ok(None) => self.groups.shared.slots.mark_file_identified(&name),
+                Err(GroupFileError::Stale) => self.groups.unload_slot(slot),
                 Err(error) => tracing::debug!(
                     %error,
                     name,

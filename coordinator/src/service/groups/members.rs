@@ -6,8 +6,8 @@ use super::offsets::membership;
 use super::{Groups, Pending, Reply};
 use crate::machine::group::GroupError;
 use crate::machine::group::classic::{
-    Caller, ClassicState, Described, Effects, Join, JoinRefused, JoinReply, Leaving, Staged, Sync,
-    SyncReply,
+    Caller, ClassicState, Described, Effects, Join, JoinRejected, JoinReply, Leaving, Outcome,
+    Sync, SyncReply,
 };
 
 impl Groups {
@@ -15,62 +15,63 @@ impl Groups {
     pub fn join(&self, group: &str, join: Join) -> Reply<JoinReply> {
         let config = &self.shared.config.classic;
         let member_id = Arc::clone(&join.member_id);
-        let refusal = |error| JoinRefused {
+        let rejection = |error| JoinRejected {
             error,
             member_id: Arc::clone(&member_id),
         };
-        let refuse = |error| Reply::Now(Err(refusal(error)));
+        let reject = |error| Reply::Now(Err(rejection(error)));
         if group.is_empty() {
-            return refuse(GroupError::InvalidGroupId);
+            return reject(GroupError::InvalidGroupId);
         }
         let allowed = config.min_session_timeout_ms..=config.max_session_timeout_ms;
         if !allowed.contains(&join.session_timeout_ms) {
-            return refuse(GroupError::InvalidSessionTimeout);
+            return reject(GroupError::InvalidSessionTimeout);
         }
         if let Err(error) = self.admit(group) {
-            return refuse(error);
+            return reject(error);
         }
-        let create = member_id.is_empty() || self.shared.slots.may_be_untold(group);
+        let create = member_id.is_empty() || self.shared.slots.may_have_unidentified_file(group);
         let decided = self.decide(group, create, |state, now| {
             if let Err(error) = state.offsets.check() {
-                return (refuse(error), Effects::default());
+                return (reject(error), Effects::default());
             }
             let mut unique = || self.shared.env.uuid().to_string();
             if !state.has_consumers() && member_id.is_empty() {
                 // An empty group takes the type of its first member.
                 state.consumer = None;
             }
-            let joined = self.on_consumers(group, state, now, |it, turn| match it.empty_since() {
-                Some(_) => Err(refusal(GroupError::UnknownMemberId)),
-                None => it.classic_join(&join, unique, turn),
-            });
+            let joined =
+                self.with_consumer_group(group, state, now, |it, ctx| match it.empty_since() {
+                    Some(_) => Err(rejection(GroupError::UnknownMemberId)),
+                    None => it.classic_join(&join, unique, ctx),
+                });
             match joined {
                 Some((Ok(it), effects)) => {
                     return (Reply::Later(state.wait_for_epoch(it)), effects);
                 }
-                Some((refused, effects)) => return (Reply::Now(refused), effects),
+                Some((rejected, effects)) => return (Reply::Now(rejected), effects),
                 None => {}
             }
-            if !self.has_room(state.classic.join_growth(&join)) {
+            if !self.fits_member_budget(state.classic.join_growth(&join)) {
                 return (
-                    refuse(GroupError::CoordinatorNotAvailable),
+                    reject(GroupError::CoordinatorNotAvailable),
                     Effects::default(),
                 );
             }
-            let (staged, effects) = state.classic.join(config, join, &mut unique, now);
-            let reply = match staged {
-                Staged::Now(reply) => Reply::Now(reply),
-                Staged::Parked(token) => Reply::Later(state.park_join(token)),
+            let (outcome, effects) = state.classic.join(config, join, &mut unique, now);
+            let reply = match outcome {
+                Outcome::Now(reply) => Reply::Now(reply),
+                Outcome::Parked(token) => Reply::Later(state.park_join(token)),
             };
             (reply, effects)
         });
         match decided {
             Ok(Some(reply)) => {
-                self.expect(group, &reply);
+                self.track_issued_id(group, &reply);
                 reply
             }
-            Ok(None) => refuse(GroupError::UnknownMemberId),
-            Err(error) => refuse(error),
+            Ok(None) => reject(GroupError::UnknownMemberId),
+            Err(error) => reject(error),
         }
     }
 
@@ -80,24 +81,24 @@ impl Groups {
         let config = &self.shared.config.classic;
         let decided = self.admit_named(group).and_then(|()| {
             self.decide(group, false, |state, now| {
-                let room = self.has_room(state.classic.sync_growth(&sync));
-                if state.offsets.check().is_err() || !room {
-                    let refused = Err(GroupError::CoordinatorNotAvailable);
-                    return (Reply::Now(refused), Effects::default());
+                let fits = self.fits_member_budget(state.classic.sync_growth(&sync));
+                if state.offsets.check().is_err() || !fits {
+                    let rejected = Err(GroupError::CoordinatorNotAvailable);
+                    return (Reply::Now(rejected), Effects::default());
                 }
-                let synced = self.on_consumers(group, state, now, |it, turn| {
-                    Staged::Now(it.classic_sync(&sync, turn))
+                let synced = self.with_consumer_group(group, state, now, |it, ctx| {
+                    Outcome::Now(it.classic_sync(&sync, ctx))
                 });
-                let (staged, effects) =
+                let (outcome, effects) =
                     synced.unwrap_or_else(|| state.classic.sync(config, sync, now));
                 // Prepare the write before the effects run, so that pending syncs wait for it.
                 if state.classic.state() == ClassicState::Stable {
                     state.store_members();
                 }
-                let reply = match staged {
-                    Staged::Now(Ok(synced)) => Reply::Later(state.wait_for_assignment(synced)),
-                    Staged::Now(Err(error)) => Reply::Now(Err(error)),
-                    Staged::Parked(token) => Reply::Later(state.park_sync(token)),
+                let reply = match outcome {
+                    Outcome::Now(Ok(synced)) => Reply::Later(state.wait_for_assignment(synced)),
+                    Outcome::Now(Err(error)) => Reply::Now(Err(error)),
+                    Outcome::Parked(token) => Reply::Later(state.park_sync(token)),
                 };
                 (reply, effects)
             })
@@ -118,10 +119,10 @@ impl Groups {
     ) -> Result<(), GroupError> {
         self.admit_named(group)?;
         let decided = self.decide(group, false, |state, now| {
-            let beat = self.on_consumers(group, state, now, |it, turn| {
-                it.classic_heartbeat(caller, generation, turn)
+            let result = self.with_consumer_group(group, state, now, |it, ctx| {
+                it.classic_heartbeat(caller, generation, ctx)
             });
-            beat.unwrap_or_else(|| {
+            result.unwrap_or_else(|| {
                 let read = state.offsets.check_read();
                 let reply = read.and_then(|()| state.classic.heartbeat(caller, generation, now));
                 (reply, Effects::default())
@@ -139,10 +140,10 @@ impl Groups {
         self.admit_named(group)?;
         let config = &self.shared.config.classic;
         let decided = self.decide(group, false, |state, now| {
-            let left = self.on_consumers(group, state, now, |it, turn| {
+            let left = self.with_consumer_group(group, state, now, |it, ctx| {
                 Ok(leaving
                     .iter()
-                    .map(|one| it.classic_leave(one, turn))
+                    .map(|one| it.classic_leave(one, ctx))
                     .collect())
             });
             left.unwrap_or_else(|| match state.offsets.check_read() {
@@ -178,9 +179,9 @@ impl Groups {
         if state.is_missing() || state.consumer.is_some() {
             return Ok(None);
         }
-        state.keep_time(self.now());
+        state.expire_rejoin_wait(self.now());
         Ok(Some(Described {
-            state: state.shown_state(),
+            state: state.reported_state(),
             protocol_type: membership(&state).protocol_type,
             ..state.classic.describe()
         }))

@@ -12,13 +12,13 @@ mod files;
 mod housekeeping;
 mod inspect;
 mod loader;
-mod losing;
 mod members;
 mod offset_service;
 mod offset_state;
 mod offsets;
 mod routing;
 mod slots;
+mod unload;
 mod writers;
 
 #[cfg(test)]
@@ -32,7 +32,7 @@ use parking_lot::{Mutex, RwLock};
 use store_adapter::runtime::Env;
 use tokio::sync::{Notify, oneshot};
 
-use self::budget::Expected;
+use self::budget::IssuedIds;
 pub use self::budget::{MEMBERS_BYTES_MAX, OFFSETS_BYTES_MAX, PENDING_ALL_MAX};
 pub use self::cell::{CellState, GroupCell};
 pub use self::consumers::GROUP_CONFIGS_PREFIX;
@@ -111,7 +111,7 @@ struct Shared {
     /// Size of the offsets of all groups.
     offsets_bytes: AtomicUsize,
     /// The most recently issued member IDs.
-    expected: Expected,
+    issued_ids: IssuedIds,
     /// The ownership state of each group slot.
     slots: Slots,
     /// Groups whose files are to be read or written.
@@ -149,7 +149,7 @@ impl Groups {
             stopped: AtomicBool::new(false),
             members_bytes: AtomicUsize::new(0),
             offsets_bytes: AtomicUsize::new(0),
-            expected: Expected::default(),
+            issued_ids: IssuedIds::default(),
             slots: Slots::default(),
             writes: Arc::new(WriteQueue::new()),
         });
@@ -239,21 +239,21 @@ impl Groups {
                 }
             };
             let mut state = cell.lock();
-            if state.forgotten {
+            if state.unloaded {
                 continue;
             }
             // INV-G1: check under the lock, so that `stop` or the loss of the slot sees every
             // pending request and responds to it.
             self.admit(group)?;
             let now = self.now();
-            state.keep_time(now);
+            state.expire_rejoin_wait(now);
             let (reply, effects) = decide(&mut state, now);
-            self.carry_out(&cell, &mut state, effects);
-            let refused = create && state.is_missing();
+            self.apply_decision(&cell, &mut state, effects);
+            let is_blank = create && state.is_missing();
             drop(state);
-            if refused {
+            if is_blank {
                 // The request left the group blank, so drop the cell created for it.
-                self.forget_missing(group);
+                self.unload_if_missing(group);
             }
             return Ok(Some(reply));
         }
@@ -261,11 +261,16 @@ impl Groups {
 
     /// Applies a decision's effects, schedules the group's deadline, updates the memory budgets,
     /// and queues the group if its file must be read or written.
-    pub(super) fn carry_out(&self, cell: &Arc<GroupCell>, state: &mut CellState, effects: Effects) {
-        state.run(cell.id(), effects);
-        self.keep_deadline(cell, state);
-        self.count_bytes(cell, state);
-        if state.offsets.wants_queue() {
+    pub(super) fn apply_decision(
+        &self,
+        cell: &Arc<GroupCell>,
+        state: &mut CellState,
+        effects: Effects,
+    ) {
+        state.apply_effects(cell.id(), effects);
+        self.schedule_deadline(cell, state);
+        self.update_budgets(cell, state);
+        if state.offsets.try_mark_queued() {
             self.shared.writes.push(Arc::clone(cell));
         }
     }
@@ -281,8 +286,8 @@ impl Groups {
                 Err(GroupError::NonEmptyGroup)
             }
         };
-        let told = GroupError::CoordinatorNotAvailable;
-        if self.drop_cell(group, told, idle).is_ok() {
+        let pending_error = GroupError::CoordinatorNotAvailable;
+        if self.drop_cell(group, pending_error, idle).is_ok() {
             return true;
         }
         if let Some(cell) = self.cell(group) {
@@ -304,7 +309,7 @@ impl Groups {
         if cells.len() >= GROUPS_MAX {
             return Err(GroupError::CoordinatorNotAvailable);
         }
-        let queued = offsets.wants_queue();
+        let queued = offsets.try_mark_queued();
         let cell = Arc::new(GroupCell::new(group.into(), offsets, now));
         cells.insert(Arc::clone(cell.id()), Arc::clone(&cell));
         if queued {
@@ -315,14 +320,14 @@ impl Groups {
 
     /// Unloads an idle group that never existed or was deleted, even if no caller is still waiting
     /// for the deletion.
-    fn forget_missing(&self, group: &str) {
+    fn unload_if_missing(&self, group: &str) {
         let missing = |state: &CellState| {
             let deleted = state.offsets.book.durable().is_deleted();
             let missing = state.is_idle() && (state.is_missing() || deleted);
             missing.then_some(()).ok_or(GroupError::NonEmptyGroup)
         };
-        let told = GroupError::CoordinatorNotAvailable;
-        if self.drop_cell(group, told, missing).is_ok() {
+        let pending_error = GroupError::CoordinatorNotAvailable;
+        if self.drop_cell(group, pending_error, missing).is_ok() {
             tracing::debug!(group, "unloaded a deleted or nonexistent group");
         }
     }
@@ -336,8 +341,8 @@ impl Groups {
     fn drop_cell(
         &self,
         group: &str,
-        told: GroupError,
-        may: impl FnOnce(&CellState) -> Result<(), GroupError>,
+        pending_error: GroupError,
+        precondition: impl FnOnce(&CellState) -> Result<(), GroupError>,
     ) -> Result<(), GroupError> {
         let mut cells = self.shared.cells.write();
         let cell = cells.get(group).ok_or(GroupError::GroupIdNotFound)?;
@@ -347,10 +352,10 @@ impl Groups {
             // A new cell could write the file while it is being removed.
             return Err(GroupError::CoordinatorNotAvailable);
         }
-        may(&state)?;
-        state.forgotten = true;
-        state.end_members(group, told, self.now());
-        self.count_bytes(&cell, &mut state);
+        precondition(&state)?;
+        state.unloaded = true;
+        state.drop_members(group, pending_error, self.now());
+        self.update_budgets(&cell, &mut state);
         cells.remove(group);
         if let Some(queued) = state.queued.take() {
             let entry = (queued, Arc::clone(cell.id()));
@@ -366,8 +371,8 @@ impl Groups {
         let now = self.now();
         for cell in self.cells() {
             let mut state = cell.lock();
-            state.end_members(cell.id(), GroupError::NotCoordinator, now);
-            self.count_bytes(&cell, &mut state);
+            state.drop_members(cell.id(), GroupError::NotCoordinator, now);
+            self.update_budgets(&cell, &mut state);
         }
     }
 

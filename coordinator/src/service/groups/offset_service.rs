@@ -32,7 +32,7 @@ pub(super) struct Shared {
 impl Drop for Shared {
     fn drop(&mut self) {
         self.queue.close();
-        self.queue.again.notify_one();
+        self.queue.retry_scheduled.notify_one();
     }
 }
 
@@ -48,7 +48,7 @@ impl Offsets {
     ) -> Self {
         let queue = Arc::clone(&groups.shared.writes);
         let slots = Assigned::from_iter(slots);
-        groups.shared.slots.set_filed();
+        groups.shared.slots.set_uses_files();
         for (slot, epoch) in &slots {
             groups.shared.slots.begin(*slot, *epoch);
         }
@@ -105,7 +105,7 @@ impl Offsets {
     /// Whether a slot is still being taken over, or its groups' files are still being read.
     pub fn is_loading(&self) -> bool {
         let groups = &self.shared.groups;
-        let is_unread = |cell: &Arc<GroupCell>| cell.lock().offsets.check_seen().is_err();
+        let is_unread = |cell: &Arc<GroupCell>| cell.lock().offsets.check_read_attempted().is_err();
         let slots = &groups.shared.slots;
         slots.loading() > 0 || slots.has_unread(|| groups.cells().iter().any(is_unread))
     }

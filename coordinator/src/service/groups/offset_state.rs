@@ -6,14 +6,14 @@ use std::time::Duration;
 use store_adapter::fault::{Fault, planted};
 use tokio::sync::oneshot;
 
-use super::loader::AGAIN;
+use super::loader::RETRY_BACKOFF;
 use crate::machine::group::GroupError;
-use crate::machine::group::classic::{JoinRefused, JoinReply, Joined, SyncReply, Synced};
+use crate::machine::group::classic::{JoinRejected, JoinReply, Joined, SyncReply, Synced};
 use crate::machine::group::offsets::{Change, Image, OffsetBook, PrepareError};
-use crate::volume::format::{GroupOffsetsFile, Kept};
+use crate::volume::format::{GroupOffsetsFile, PreservedFields};
 
 /// Maximum backoff before retrying a failed read or write.
-const AGAIN_MAX: Duration = Duration::from_secs(8);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(8);
 
 /// A prepared change: its order is fixed, but it may not be durable yet.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct Pending(oneshot::Receiver<Result<(), GroupError>>);
 
 impl Pending {
     /// A change that needs no wait.
-    pub(super) fn concluded() -> Self {
+    pub(super) fn ready() -> Self {
         let (done, wait) = oneshot::channel();
         // Cannot fail: the receiver is still alive.
         done.send(Ok(())).unwrap_or_default();
@@ -40,7 +40,7 @@ impl Pending {
 
 /// A request that waits for the outcome of a write.
 #[derive(Debug)]
-enum Waiting {
+enum Waiter {
     /// The request that prepared the change.
     Change(oneshot::Sender<Result<(), GroupError>>),
     /// A SyncGroup that was decided after the change.
@@ -49,15 +49,15 @@ enum Waiting {
     Join(oneshot::Sender<JoinReply>, Joined),
 }
 
-impl Waiting {
-    fn tell(self, outcome: Result<(), GroupError>) -> bool {
+impl Waiter {
+    fn complete(self, outcome: Result<(), GroupError>) -> bool {
         match self {
-            Self::Change(waits) => waits.send(outcome).is_ok(),
-            Self::Sync(waits, synced) => waits.send(outcome.map(|()| synced)).is_ok(),
-            Self::Join(waits, joined) => {
+            Self::Change(sender) => sender.send(outcome).is_ok(),
+            Self::Sync(sender, synced) => sender.send(outcome.map(|()| synced)).is_ok(),
+            Self::Join(sender, joined) => {
                 let member_id = joined.member_id.0.clone();
-                let outcome = outcome.map_err(|error| JoinRefused { error, member_id });
-                waits.send(outcome.map(|()| joined)).is_ok()
+                let outcome = outcome.map_err(|error| JoinRejected { error, member_id });
+                sender.send(outcome.map(|()| joined)).is_ok()
             }
         }
     }
@@ -73,14 +73,14 @@ pub struct OffsetState {
     /// The offsets.
     pub book: OffsetBook,
     /// The file's other fields, which every write preserves.
-    kept: Kept,
-    waiting: VecDeque<(Change, Waiting)>,
+    kept: PreservedFields,
+    waiting: VecDeque<(Change, Waiter)>,
     /// The last read of the file failed.
     unreadable: bool,
     /// Consecutive failed reads or writes.
     failures: u32,
     /// The file is known to exist.
-    filed: bool,
+    file_exists: bool,
     /// The file's removal is scheduled or in flight. The cell must stay until it is done.
     pub(super) removing: bool,
     /// The group is in the write queue, held by a writer, or waiting for a retry.
@@ -93,7 +93,7 @@ pub(super) enum Work {
     /// Read the file.
     Read,
     /// Write the image.
-    Write(Image, Kept),
+    Write(Image, PreservedFields),
     /// Remove the file of a deleted group.
     Remove,
 }
@@ -137,7 +137,7 @@ impl OffsetState {
     ///
     /// # Errors
     /// [`GroupError::CoordinatorLoading`] until the first read has been attempted.
-    pub(super) fn check_seen(&self) -> Result<bool, GroupError> {
+    pub(super) fn check_read_attempted(&self) -> Result<bool, GroupError> {
         match self.book.is_unread() {
             true if !self.unreadable => Err(GroupError::CoordinatorLoading),
             unread => Ok(!unread),
@@ -145,7 +145,7 @@ impl OffsetState {
     }
 
     /// Records a failed read.
-    pub(super) fn not_read(&mut self) {
+    pub(super) fn read_failed(&mut self) {
         self.unreadable = true;
     }
 
@@ -159,40 +159,40 @@ impl OffsetState {
             PrepareError::TooLarge => GroupError::OffsetsTooLarge,
         })?;
         if self.book.is_concluded(change) || planted(Fault::OffsetBeforeDurable) {
-            return Ok(Pending::concluded());
+            return Ok(Pending::ready());
         }
         let (done, wait) = oneshot::channel();
-        self.waiting.push_back((change, Waiting::Change(done)));
+        self.waiting.push_back((change, Waiter::Change(done)));
         Ok(Pending(wait))
     }
 
     /// Responds to a SyncGroup once all earlier changes are durable. These include the group's
     /// creation, and commits of earlier generations, which the member may fetch next.
-    pub(super) fn answer_sync(&mut self, waits: oneshot::Sender<SyncReply>, synced: Synced) {
-        self.answer(Waiting::Sync(waits, synced));
+    pub(super) fn respond_to_sync(&mut self, sender: oneshot::Sender<SyncReply>, synced: Synced) {
+        self.respond_when_durable(Waiter::Sync(sender, synced));
     }
 
-    pub(super) fn answer_join(&mut self, waits: oneshot::Sender<JoinReply>, joined: Joined) {
-        self.answer(Waiting::Join(waits, joined));
+    pub(super) fn respond_to_join(&mut self, sender: oneshot::Sender<JoinReply>, joined: Joined) {
+        self.respond_when_durable(Waiter::Join(sender, joined));
     }
 
-    fn answer(&mut self, waiting: Waiting) {
+    fn respond_when_durable(&mut self, waiter: Waiter) {
         let now = |change| self.book.is_concluded(change) || planted(Fault::SyncBeforeDurable);
-        let heard = match self.book.unchanged() {
-            Ok(change) if now(change) => waiting.tell(Ok(())),
+        let delivered = match self.book.unchanged() {
+            Ok(change) if now(change) => waiter.complete(Ok(())),
             Ok(change) => {
-                self.waiting.push_back((change, waiting));
+                self.waiting.push_back((change, waiter));
                 return;
             }
-            Err(_) => waiting.tell(Err(GroupError::CoordinatorNotAvailable)),
+            Err(_) => waiter.complete(Err(GroupError::CoordinatorNotAvailable)),
         };
-        if !heard {
+        if !delivered {
             tracing::trace!("response dropped; the caller is gone");
         }
     }
 
     /// Returns true, and marks the group as queued, if it needs I/O and is not queued yet.
-    pub(super) fn wants_queue(&mut self) -> bool {
+    pub(super) fn try_mark_queued(&mut self) -> bool {
         let work = self.book.must_read() || self.book.must_write() || self.removing;
         let wants = work && !self.queued;
         self.queued |= wants;
@@ -200,7 +200,7 @@ impl OffsetState {
     }
 
     /// The next file operation. If there is none, the group is no longer marked as queued.
-    pub(super) fn work(&mut self) -> Option<Work> {
+    pub(super) fn next_work(&mut self) -> Option<Work> {
         let work = if self.book.must_read() {
             Some(Work::Read)
         } else {
@@ -220,7 +220,7 @@ impl OffsetState {
     pub(super) fn read(&mut self, file: Option<GroupOffsetsFile>, now_ms: i64) {
         self.unreadable = false;
         self.failures = 0;
-        self.filed = file.is_some();
+        self.file_exists = file.is_some();
         let (table, kept) = file.unwrap_or_default().into_table(now_ms);
         self.kept = kept;
         self.book.reloaded(table);
@@ -228,57 +228,57 @@ impl OffsetState {
 
     /// Counts a failed read or write, and returns the backoff before the retry.
     pub(super) fn failed(&mut self) -> Duration {
-        let wait = AGAIN.saturating_mul(1 << self.failures.min(16));
+        let wait = RETRY_BACKOFF.saturating_mul(1 << self.failures.min(16));
         self.failures = self.failures.saturating_add(1);
-        wait.min(AGAIN_MAX)
+        wait.min(RETRY_BACKOFF_MAX)
     }
 
     pub(super) fn written(&mut self, image: &Image) {
         self.failures = 0;
-        self.filed = true;
+        self.file_exists = true;
         self.book.written(image);
-        self.conclude(image.change, Ok(()));
+        self.complete_waiters(image.change, Ok(()));
     }
 
     /// Schedules the file's removal if it records the group's deletion and has no unknown fields
     /// from other writers.
     pub(super) fn plan_removal(&mut self) {
-        let over = self.is_blank() && self.book.durable().is_deleted();
-        self.removing = over && self.filed && self.kept.extra.is_empty();
+        let is_deleted = self.is_blank() && self.book.durable().is_deleted();
+        self.removing = is_deleted && self.file_exists && self.kept.extra.is_empty();
     }
 
     /// Records a removal attempt. If it failed, the file stays until the slot's next takeover.
     pub(super) fn removed(&mut self) {
         self.removing = false;
-        self.filed = false;
-        self.kept = Kept::default();
+        self.file_exists = false;
+        self.kept = PreservedFields::default();
     }
 
     pub(super) fn not_written(&mut self) {
         let change = self.book.not_written();
-        self.conclude(change, Err(GroupError::CoordinatorNotAvailable));
+        self.complete_waiters(change, Err(GroupError::CoordinatorNotAvailable));
     }
 
     pub(super) fn maybe_written(&mut self) {
         let change = self.book.maybe_written();
-        self.conclude(change, Err(GroupError::CoordinatorNotAvailable));
+        self.complete_waiters(change, Err(GroupError::CoordinatorNotAvailable));
     }
 
     /// Invalidates the state and fails all waiters, because another process owns the group.
     pub(super) fn lost(&mut self) {
         let change = self.book.maybe_written();
-        self.conclude(change, Err(GroupError::NotCoordinator));
+        self.complete_waiters(change, Err(GroupError::NotCoordinator));
         self.queued = false;
         self.removing = false;
     }
 
-    fn conclude(&mut self, up_to: Change, outcome: Result<(), GroupError>) {
+    fn complete_waiters(&mut self, up_to: Change, outcome: Result<(), GroupError>) {
         while let Some((change, _)) = self.waiting.front() {
             if *change > up_to {
                 return;
             }
-            if let Some((_, waiting)) = self.waiting.pop_front()
-                && !waiting.tell(outcome)
+            if let Some((_, waiter)) = self.waiting.pop_front()
+                && !waiter.complete(outcome)
             {
                 tracing::trace!("offset change result dropped; the caller is gone");
             }

@@ -12,7 +12,7 @@ use super::{CellState, Offsets, Pending};
 use crate::machine::group::classic::{Caller, ClassicState, Effects};
 use crate::machine::group::consumer::ConsumerError;
 use crate::machine::group::offsets::{
-    CommitFacts, Decided, Fetched, Membership, NewOffset, NewTxn, StageError, TxnEnd,
+    CommitContext, Decided, Fetched, Membership, NewOffset, NewTxn, StageError, TxnEnd,
 };
 use crate::machine::group::{GroupError, Now};
 use crate::service::cluster::TopicIndex;
@@ -93,7 +93,7 @@ pub struct FetchedTopic {
 }
 
 /// Whether an offset's topic was deleted or recreated. `id` is the topic ID at commit time.
-pub(super) fn is_gone(topics: &TopicIndex, name: &str, id: Option<Uuid>) -> bool {
+pub(super) fn is_topic_deleted(topics: &TopicIndex, name: &str, id: Option<Uuid>) -> bool {
     let Some(id) = id else {
         return false;
     };
@@ -127,12 +127,12 @@ impl Offsets {
         let simple = commit.generation < 0;
         let missing = commit.missing;
         let groups = &self.shared.groups;
-        let committed = self.on_cell(group, simple, |state, now| {
+        let committed = self.with_cell(group, simple, |state, now| {
             state.offsets.check_read()?;
             if !simple && state.is_missing() {
                 return Err(missing.into());
             }
-            if simple && state.is_awaiting() {
+            if simple && state.is_awaiting_rejoin() {
                 return Err(GroupError::UnknownMemberId.into());
             }
             let member = (commit.caller.member_id, commit.generation);
@@ -145,16 +145,16 @@ impl Offsets {
             state.offsets.check()?;
             state.classic.touch(commit.caller.member_id, now);
             if commit.offsets.is_empty() {
-                return Ok(Pending::concluded());
+                return Ok(Pending::ready());
             }
             let book = &state.offsets.book;
-            groups.check_offsets_room(|| book.growth(&commit.offsets))?;
-            let facts = CommitFacts {
+            groups.check_offset_budget(|| book.growth(&commit.offsets))?;
+            let context = CommitContext {
                 now_ms: now.wall_ms,
                 retention_ms: commit.retention_ms,
                 membership: membership(state),
             };
-            let prepared = state.offsets.book.commit(commit.offsets, &facts);
+            let prepared = state.offsets.book.commit(commit.offsets, &context);
             Ok(state.offsets.pending(prepared)?)
         })?;
         committed.unwrap_or(Err(missing.into()))
@@ -168,15 +168,15 @@ impl Offsets {
     pub fn fetch(
         &self,
         group: &str,
-        asked: Option<&[TopicPartitions]>,
+        requested: Option<&[TopicPartitions]>,
         require_stable: bool,
     ) -> Result<Vec<FetchedTopic>, GroupError> {
         let topics = Arc::clone(&self.shared.view.borrow().topics);
-        let fetched = self.on_cell(group, false, |state, _| {
+        let fetched = self.with_cell(group, false, |state, _| {
             state.offsets.check()?;
-            Ok(fetch_in(state, asked, require_stable, &topics))
+            Ok(fetch_in(state, requested, require_stable, &topics))
         })?;
-        fetched.unwrap_or_else(|| Ok(nothing(asked)))
+        fetched.unwrap_or_else(|| Ok(no_offsets(requested)))
     }
 
     /// Handles OffsetDelete. Returns one result per topic, and the pending write.
@@ -193,24 +193,24 @@ impl Offsets {
         if group.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
-        let deleted = self.on_cell(group, false, |state, _| {
+        let deleted = self.with_cell(group, false, |state, _| {
             if state.is_missing() {
                 return Err(GroupError::GroupIdNotFound);
             }
             state.classic.can_delete_offsets()?;
-            let awaiting = state.is_awaiting();
+            let awaiting = state.is_awaiting_rejoin();
             let consumers = membership(state).protocol_type.as_deref() == Some("consumer");
             if awaiting && !consumers {
                 return Err(GroupError::NonEmptyGroup);
             }
             let mut keys = Vec::new();
-            let outcomes = topics.iter().map(|asked| {
+            let outcomes = topics.iter().map(|requested| {
                 // The subscriptions of members that have not rejoined yet are unknown.
-                if awaiting || state.is_subscribed_to(&asked.topic) {
+                if awaiting || state.is_subscribed_to(&requested.topic) {
                     return Err(GroupError::SubscribedToTopic);
                 }
-                let partitions = asked.partitions.iter();
-                keys.extend(partitions.map(|number| (Arc::clone(&asked.topic), *number)));
+                let partitions = requested.partitions.iter();
+                keys.extend(partitions.map(|number| (Arc::clone(&requested.topic), *number)));
                 Ok(())
             });
             let outcomes = outcomes.collect();
@@ -230,17 +230,17 @@ impl Offsets {
         &self,
         group: &str,
     ) -> impl Future<Output = Result<(), GroupError>> + Send + use<> {
-        let deleted = self.on_cell(group, false, |state, _| {
+        let deleted = self.with_cell(group, false, |state, _| {
             state.classic.can_delete()?;
             state.offsets.check()?;
             if state.is_missing() {
                 return Err(GroupError::GroupIdNotFound);
             }
-            if state.is_awaiting() || state.has_consumers() {
+            if state.is_awaiting_rejoin() || state.has_consumers() {
                 return Err(GroupError::NonEmptyGroup);
             }
             if state.offsets.is_blank() {
-                return Ok(Pending::concluded());
+                return Ok(Pending::ready());
             }
             let prepared = state.offsets.book.delete_group();
             state.offsets.pending(prepared)
@@ -269,13 +269,13 @@ impl Offsets {
     ) -> Result<Result<Pending, StageError>, GroupError> {
         let simple = generation < 0;
         let (view, groups) = (&self.shared.view, &self.shared.groups);
-        let staged = self.on_cell(group, simple, |state, now| {
+        let staged = self.with_cell(group, simple, |state, now| {
             state.offsets.check_read()?;
             if !simple && state.is_missing() {
                 return Err(GroupError::IllegalGeneration);
             }
             let names_member = !caller.member_id.is_empty() || caller.instance_id.is_some();
-            if simple && names_member && state.is_awaiting() {
+            if simple && names_member && state.is_awaiting_rejoin() {
                 return Err(GroupError::UnknownMemberId);
             }
             match &state.consumer {
@@ -287,11 +287,11 @@ impl Offsets {
             // topic must not discard offsets committed for the new one.
             let topics = Arc::clone(&view.borrow().topics);
             let mut named = offsets.iter();
-            if named.any(|new| is_gone(&topics, &new.topic, Some(new.topic_id))) {
+            if named.any(|new| is_topic_deleted(&topics, &new.topic, Some(new.topic_id))) {
                 return Ok(Err(StageError::TopicGone));
             }
             let book = &state.offsets.book;
-            groups.check_offsets_room(|| book.staged_growth(txn, &offsets))?;
+            groups.check_offset_budget(|| book.staged_growth(txn, &offsets))?;
             let membership = membership(state);
             match state.offsets.book.stage(txn, offsets, &membership) {
                 Ok(change) => {
@@ -316,9 +316,9 @@ impl Offsets {
     pub fn decide(&self, group: &str, end: TxnEnd) -> Result<Option<Pending>, GroupError> {
         if group.is_empty() {
             // No offsets can be staged under an empty group ID.
-            return Ok(Some(Pending::concluded()));
+            return Ok(Some(Pending::ready()));
         }
-        let decided = self.on_cell(group, true, |state, now| {
+        let decided = self.with_cell(group, true, |state, now| {
             state.offsets.check()?;
             let book = &mut state.offsets.book;
             let decided = book.decide(end, now.wall_ms);
@@ -337,7 +337,7 @@ impl Offsets {
     }
 
     /// Admits a request, and runs `decide` under the group's lock.
-    pub(super) fn on_cell<R>(
+    pub(super) fn with_cell<R>(
         &self,
         group: &str,
         create: bool,
@@ -346,7 +346,7 @@ impl Offsets {
         let groups = &self.shared.groups;
         groups.admit(group)?;
         // A corrupt file with a hashed name may belong to this group.
-        let create = create || groups.shared.slots.may_be_untold(group);
+        let create = create || groups.shared.slots.may_have_unidentified_file(group);
         groups.decide(group, create, |state, now| {
             (decide(state, now), Effects::default())
         })
@@ -369,7 +369,10 @@ pub(super) fn membership(state: &CellState) -> Membership {
     }
     // No member has joined since the group was loaded, so the stored summary still applies.
     let table = state.offsets.book.ahead();
-    let empty_since = state.classic.empty_since().filter(|_| !state.is_awaiting());
+    let empty_since = state
+        .classic
+        .empty_since()
+        .filter(|_| !state.is_awaiting_rejoin());
     Membership {
         protocol_type: table.protocol_type().cloned(),
         empty_since_ms: table.empty_since_ms().or(empty_since),
@@ -382,17 +385,17 @@ pub(super) fn is_stable(state: &CellState) -> bool {
 
 fn fetch_in(
     state: &CellState,
-    asked: Option<&[TopicPartitions]>,
+    requested: Option<&[TopicPartitions]>,
     require_stable: bool,
     topics: &TopicIndex,
 ) -> Vec<FetchedTopic> {
     let book = &state.offsets.book;
-    let standing = |name: &str, id: Option<Uuid>| !is_gone(topics, name, id);
+    let topic_exists = |name: &str, id: Option<Uuid>| !is_topic_deleted(topics, name, id);
     let one = |topic: &str, partition: i32| match book.fetch(
         topic,
         partition,
         require_stable,
-        standing,
+        topic_exists,
     ) {
         Fetched::Committed(committed) => FetchedOffset::Committed {
             offset: committed.offset,
@@ -402,20 +405,20 @@ fn fetch_in(
         Fetched::None => FetchedOffset::None,
         Fetched::Unstable => FetchedOffset::Unstable,
     };
-    if let Some(asked) = asked {
-        let topic = |asked: &TopicPartitions| FetchedTopic {
-            topic: Arc::clone(&asked.topic),
-            partitions: asked
+    if let Some(requested) = requested {
+        let topic = |requested: &TopicPartitions| FetchedTopic {
+            topic: Arc::clone(&requested.topic),
+            partitions: requested
                 .partitions
                 .iter()
-                .map(|number| (*number, one(&asked.topic, *number)))
+                .map(|number| (*number, one(&requested.topic, *number)))
                 .collect(),
         };
-        return asked.iter().map(topic).collect();
+        return requested.iter().map(topic).collect();
     }
     let ids = book.durable().topic_ids();
     let known = book.durable().committed().iter();
-    let known = known.filter(|(topic, _)| standing(topic, ids.get(*topic).copied()));
+    let known = known.filter(|(topic, _)| topic_exists(topic, ids.get(*topic).copied()));
     known
         .map(|(topic, partitions)| FetchedTopic {
             topic: Arc::clone(topic),
@@ -428,14 +431,14 @@ fn fetch_in(
 }
 
 /// The OffsetFetch result for a group that does not exist.
-fn nothing(asked: Option<&[TopicPartitions]>) -> Vec<FetchedTopic> {
-    let none = |asked: &TopicPartitions| FetchedTopic {
-        topic: Arc::clone(&asked.topic),
-        partitions: asked
+fn no_offsets(requested: Option<&[TopicPartitions]>) -> Vec<FetchedTopic> {
+    let none = |requested: &TopicPartitions| FetchedTopic {
+        topic: Arc::clone(&requested.topic),
+        partitions: requested
             .partitions
             .iter()
             .map(|number| (*number, FetchedOffset::None))
             .collect(),
     };
-    asked.unwrap_or_default().iter().map(none).collect()
+    requested.unwrap_or_default().iter().map(none).collect()
 }

@@ -28,14 +28,14 @@ pub(super) enum Phase {
 pub(super) struct Slots {
     phases: RwLock<BTreeMap<u32, (Phase, OwnerEpoch)>>,
     /// A writer holds a receiver of this for as long as it works on a group.
-    shift: Mutex<watch::Sender<()>>,
+    io_in_flight: Mutex<watch::Sender<()>>,
     /// Whether groups have files.
-    filed: AtomicBool,
+    uses_files: AtomicBool,
     /// Whether a slot became ready since all group files were last found to be read.
     may_have_unread: Mutex<bool>,
     /// Files with hashed names whose group ID is unknown because they are corrupt or unreadable.
     /// Maps each file name to its slot.
-    untold: RwLock<BTreeMap<String, u32>>,
+    unidentified: RwLock<BTreeMap<String, u32>>,
 }
 
 impl Slots {
@@ -45,8 +45,8 @@ impl Slots {
     }
 
     /// Records that groups are stored in files, so slots need a takeover.
-    pub(super) fn set_filed(&self) {
-        self.filed.store(true, Ordering::Relaxed);
+    pub(super) fn set_uses_files(&self) {
+        self.uses_files.store(true, Ordering::Relaxed);
     }
 
     /// Sets a slot's phase. A lost slot stays lost until the next `begin`.
@@ -60,7 +60,7 @@ impl Slots {
             *held = phase;
         }
         if phase == Phase::Lost {
-            self.untold.write().retain(|_, of| *of != slot);
+            self.unidentified.write().retain(|_, of| *of != slot);
         }
     }
 
@@ -76,7 +76,7 @@ impl Slots {
             Some((_, held)) if held.assignment != epoch => Err(GroupError::NotCoordinator),
             Some((Phase::Ready, _)) => Ok(()),
             Some((Phase::Loading, _)) => Err(GroupError::CoordinatorLoading),
-            None if !self.filed.load(Ordering::Relaxed) => Ok(()),
+            None if !self.uses_files.load(Ordering::Relaxed) => Ok(()),
             Some((Phase::Lost, _)) | None => Err(GroupError::NotCoordinator),
         }
     }
@@ -97,50 +97,50 @@ impl Slots {
     }
 
     /// Returns a guard to hold while a group's file is read or written.
-    pub(super) fn at_work(&self) -> watch::Receiver<()> {
-        self.shift.lock().subscribe()
+    pub(super) fn io_guard(&self) -> watch::Receiver<()> {
+        self.io_in_flight.lock().subscribe()
     }
 
     /// Waits for file I/O that began before this call. It must not continue under a new claim.
-    pub(super) async fn finish_work(&self) {
-        let before = std::mem::take(&mut *self.shift.lock());
+    pub(super) async fn drain_io(&self) {
+        let before = std::mem::take(&mut *self.io_in_flight.lock());
         before.closed().await;
     }
 
     /// Marks a file as unidentified: its group ID could not be read.
-    pub(super) fn set_untold(&self, slot: u32, file_name: String) {
-        self.untold.write().insert(file_name, slot);
+    pub(super) fn mark_unidentified(&self, slot: u32, file_name: String) {
+        self.unidentified.write().insert(file_name, slot);
     }
 
     /// The unidentified files, with their slots.
-    pub(super) fn untold(&self) -> BTreeMap<String, u32> {
-        self.untold.read().clone()
+    pub(super) fn unidentified(&self) -> BTreeMap<String, u32> {
+        self.unidentified.read().clone()
     }
 
     /// Clears a file's unidentified mark.
-    pub(super) fn is_told(&self, file_name: &str) {
-        self.untold.write().remove(file_name);
+    pub(super) fn mark_file_identified(&self, file_name: &str) {
+        self.unidentified.write().remove(file_name);
     }
 
     /// Clears the mark from every file name that the group may use, after a successful read.
-    pub(super) fn told(&self, group: &str) {
-        if !self.untold.read().is_empty() {
-            let mut untold = self.untold.write();
+    pub(super) fn mark_group_identified(&self, group: &str) {
+        if !self.unidentified.read().is_empty() {
+            let mut unidentified = self.unidentified.write();
             file_names(group).for_each(|name| {
-                untold.remove(&name);
+                unidentified.remove(&name);
             });
         }
     }
 
     /// Whether an unidentified file may belong to the group, and so must be read before serving it.
-    pub(super) fn may_be_untold(&self, group: &str) -> bool {
-        let untold = self.untold.read();
-        !untold.is_empty() && file_names(group).any(|name| untold.contains_key(&name))
+    pub(super) fn may_have_unidentified_file(&self, group: &str) -> bool {
+        let unidentified = self.unidentified.read();
+        !unidentified.is_empty() && file_names(group).any(|name| unidentified.contains_key(&name))
     }
 
     /// The initial offset state for a group that has no cell.
     pub(super) fn new_state(&self, group: &str) -> OffsetState {
-        if self.may_be_untold(group) {
+        if self.may_have_unidentified_file(group) {
             OffsetState::unread()
         } else {
             OffsetState::default()

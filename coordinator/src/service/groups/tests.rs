@@ -70,9 +70,9 @@ async fn joined(reply: Reply<JoinReply>) -> Joined {
     later(reply).await.unwrap().unwrap()
 }
 
-fn refused(reply: Reply<JoinReply>) -> GroupError {
+fn join_error(reply: Reply<JoinReply>) -> GroupError {
     match reply {
-        Reply::Now(Err(refused)) => refused.error,
+        Reply::Now(Err(rejection)) => rejection.error,
         other => panic!("{other:?}"),
     }
 }
@@ -93,7 +93,7 @@ async fn one_task_ends_the_join_phases_of_many_groups() {
 }
 
 #[tokio::test]
-async fn the_deadline_of_a_silent_member_frees_those_that_wait() {
+async fn session_timeout_completes_pending_joins() {
     let groups = groups(0);
     let silent = Join {
         session_timeout_ms: 50,
@@ -108,49 +108,49 @@ async fn the_deadline_of_a_silent_member_frees_those_that_wait() {
         member_id: first.member_id.as_str(),
         instance_id: None,
     };
-    let beat = groups.heartbeat("g", caller, 1);
-    assert_eq!(beat, Err(GroupError::UnknownMemberId));
+    let result = groups.heartbeat("g", caller, 1);
+    assert_eq!(result, Err(GroupError::UnknownMemberId));
 }
 
 #[tokio::test]
-async fn only_groups_of_this_broker_are_answered() {
+async fn misrouted_and_invalid_requests_are_rejected() {
     let groups = groups(0);
     for group in ["elsewhere", "nobody"] {
-        let error = refused(groups.join(group, member("")));
+        let error = join_error(groups.join(group, member("")));
         assert_eq!(error, GroupError::NotCoordinator);
         assert_eq!(groups.describe(group), Err(GroupError::NotCoordinator));
         assert_eq!(groups.leave(group, &[]), Err(GroupError::NotCoordinator));
     }
     assert_eq!(groups.list().unwrap(), []);
     assert_eq!(
-        refused(groups.join("", member(""))),
+        join_error(groups.join("", member(""))),
         GroupError::InvalidGroupId
     );
-    let hasty = Join {
+    let zero_timeout = Join {
         session_timeout_ms: 0,
         ..member("")
     };
     assert_eq!(
-        refused(groups.join("g", hasty)),
+        join_error(groups.join("g", zero_timeout)),
         GroupError::InvalidSessionTimeout
     );
 }
 
 #[tokio::test]
-async fn a_service_that_stops_answers_who_waits_and_parks_nobody() {
+async fn stop_rejects_pending_and_new_requests() {
     let groups = groups(600_000);
-    let waits = later(groups.join("g", member("")));
+    let pending = later(groups.join("g", member("")));
     groups.stop();
-    let sent_away = waits.await.unwrap().unwrap_err();
-    assert_eq!(sent_away.error, GroupError::NotCoordinator);
-    let late = refused(groups.join("g", member("")));
+    let rejection = pending.await.unwrap().unwrap_err();
+    assert_eq!(rejection.error, GroupError::NotCoordinator);
+    let late = join_error(groups.join("g", member("")));
     assert_eq!(late, GroupError::NotCoordinator);
-    let other = refused(groups.join("h", member("")));
+    let other = join_error(groups.join("h", member("")));
     assert_eq!(other, GroupError::NotCoordinator);
 }
 
 #[tokio::test]
-async fn an_idle_group_is_forgotten_and_a_busy_one_is_not() {
+async fn only_idle_groups_are_unloaded() {
     let groups = groups(0);
     let first = joined(groups.join("g", member(""))).await;
     assert!(!groups.forget("g"));
@@ -165,13 +165,13 @@ async fn an_idle_group_is_forgotten_and_a_busy_one_is_not() {
     assert!(groups.forget("g"));
     assert_eq!(groups.describe("g"), Ok(None));
     // A holder of the old cell must look the group up again. A new join recreates the group.
-    assert!(stale.lock().forgotten);
+    assert!(stale.lock().unloaded);
     assert_eq!(joined(groups.join("g", member(""))).await.generation, 1);
     assert!(!groups.forget("g"));
 }
 
 #[tokio::test]
-async fn a_group_is_gone_from_the_moment_at_which_its_deletion_is_durable() {
+async fn group_can_be_unloaded_once_its_deletion_is_durable() {
     let groups = groups(0);
     let first = joined(groups.join("g", member(""))).await;
     let leaving = Leaving {
@@ -181,7 +181,7 @@ async fn a_group_is_gone_from_the_moment_at_which_its_deletion_is_durable() {
     };
     assert_eq!(groups.leave("g", &[leaving]), Ok(vec![Ok(())]));
     let cell = groups.cell("g").unwrap();
-    let waits = {
+    let pending = {
         let mut state = cell.lock();
         let members = Membership {
             protocol_type: Some("consumer".into()),
@@ -191,23 +191,23 @@ async fn a_group_is_gone_from_the_moment_at_which_its_deletion_is_durable() {
         let begun = state.offsets.book.image().unwrap();
         state.offsets.written(&begun);
         let deleted = state.offsets.book.delete_group();
-        let waits = state.offsets.pending(deleted).unwrap();
-        assert!(state.offsets.wants_queue());
-        let Some(Work::Write(image, _)) = state.offsets.work() else {
+        let pending = state.offsets.pending(deleted).unwrap();
+        assert!(state.offsets.try_mark_queued());
+        let Some(Work::Write(image, _)) = state.offsets.next_work() else {
             panic!("nothing to write");
         };
         state.offsets.written(&image);
-        waits
+        pending
     };
     // The writer has not checked for more work yet.
-    assert_eq!(waits.durable().await, Ok(()));
+    assert_eq!(pending.durable().await, Ok(()));
     assert!(groups.forget("g"));
     assert!(groups.cell("g").is_none());
-    assert!(cell.lock().offsets.work().is_none());
+    assert!(cell.lock().offsets.next_work().is_none());
 }
 
 #[tokio::test]
-async fn members_of_all_groups_share_their_memory() {
+async fn all_groups_share_one_member_memory_budget() {
     let config = GroupConfig {
         members_bytes_max: 100_000,
         ..config(0)
@@ -223,9 +223,9 @@ async fn members_of_all_groups_share_their_memory() {
     let first = joined(groups.join("a", large(""))).await;
     let second = joined(groups.join("b", large(""))).await;
     let unavailable = GroupError::CoordinatorNotAvailable;
-    assert_eq!(refused(groups.join("c", large(""))), unavailable);
+    assert_eq!(join_error(groups.join("c", large(""))), unavailable);
     assert!(groups.cell("c").is_none(), "nothing is kept of it");
-    let bringing = |joined: &Joined, length: usize| {
+    let assignments_for = |joined: &Joined, length: usize| {
         let assignment = bytes::Bytes::from(vec![0; length]);
         vec![(joined.member_id.0.clone(), assignment)]
     };
@@ -234,7 +234,7 @@ async fn members_of_all_groups_share_their_memory() {
             member_id: joined.member_id.as_str(),
             instance_id: None,
         };
-        let assignments = bringing(joined, length);
+        let assignments = assignments_for(joined, length);
         let sync = Sync {
             caller,
             generation: joined.generation,
@@ -264,7 +264,7 @@ async fn members_of_all_groups_share_their_memory() {
 }
 
 #[tokio::test]
-async fn first_joins_keep_nobody_out() {
+async fn flood_of_initial_joins_evicts_the_oldest_pending_member() {
     let config = GroupConfig {
         members_bytes_max: 10_000,
         pending_max: 100,
@@ -277,19 +277,19 @@ async fn first_joins_keep_nobody_out() {
             ..member("")
         };
         match groups.join(group, join) {
-            Reply::Now(Err(refused)) => {
-                assert_eq!(refused.error, GroupError::MemberIdRequired, "{group}");
-                refused.member_id
+            Reply::Now(Err(rejection)) => {
+                assert_eq!(rejection.error, GroupError::MemberIdRequired, "{group}");
+                rejection.member_id
             }
             other => panic!("{group}: {other:?}"),
         }
     };
-    let forgotten = first("forgotten");
+    let evicted = first("forgotten");
     let names: Vec<String> = (0..100).map(|number| format!("g{number}")).collect();
     let given: Vec<_> = names.iter().map(|name| first(name)).collect();
     // The oldest pending member was evicted.
     assert!(groups.cell("forgotten").is_none());
-    let unknown = refused(groups.join("forgotten", member(&forgotten)));
+    let unknown = join_error(groups.join("forgotten", member(&evicted)));
     assert_eq!(unknown, GroupError::UnknownMemberId);
     for number in [0, 99] {
         let again = groups.join(&names[number], member(&given[number]));
@@ -298,24 +298,24 @@ async fn first_joins_keep_nobody_out() {
 }
 
 #[tokio::test]
-async fn a_refused_request_leaves_no_group() {
+async fn rejected_join_creates_no_group() {
     let groups = groups(0);
     let empty = Join {
         protocols: Vec::new(),
         ..member("")
     };
-    let error = refused(groups.join("g", empty));
+    let error = join_error(groups.join("g", empty));
     assert_eq!(error, GroupError::InconsistentGroupProtocol);
     assert!(groups.cell("g").is_none());
 }
 
 #[tokio::test]
-async fn the_task_ends_with_the_service() {
+async fn deadline_task_ends_when_the_service_is_dropped() {
     let groups = groups(600_000);
     let weak = Arc::downgrade(&groups.shared);
-    let waits = later(groups.join("g", member("")));
+    let pending = later(groups.join("g", member("")));
     drop(groups);
     // The sender is gone with its cell.
-    assert!(waits.await.is_err());
+    assert!(pending.await.is_err());
     assert!(weak.upgrade().is_none());
 }

@@ -17,7 +17,7 @@ use super::files::{GroupFileError, GroupFiles};
 use super::offset_state::Work;
 use super::{CellState, GroupCell, Groups, Route};
 use crate::machine::group::offsets::Image;
-use crate::volume::format::{GroupOffsetsFile, Kept};
+use crate::volume::format::{GroupOffsetsFile, PreservedFields};
 
 /// Maximum concurrent reads and writes. Concurrent writes share file system journal commits, but
 /// with more writers each write would batch fewer changes.
@@ -47,7 +47,7 @@ pub(super) struct WriteQueue {
     /// Groups whose file could not be read or written, ordered by retry time.
     failed: Mutex<BTreeMap<Retry, Arc<GroupCell>>>,
     /// Notified when a retry is scheduled.
-    pub(super) again: Notify,
+    pub(super) retry_scheduled: Notify,
 }
 
 impl WriteQueue {
@@ -58,7 +58,7 @@ impl WriteQueue {
             writers: AtomicUsize::new(0),
             free: AtomicUsize::new(0),
             failed: Mutex::default(),
-            again: Notify::new(),
+            retry_scheduled: Notify::new(),
         }
     }
 
@@ -68,10 +68,10 @@ impl WriteQueue {
     }
 
     /// Schedules a retry of the group at `until`.
-    fn put_off(&self, group: Arc<GroupCell>, until: Duration) {
+    fn schedule_retry(&self, group: Arc<GroupCell>, until: Duration) {
         let key = (until, Arc::clone(group.id()));
         self.failed.lock().insert(key, group);
-        self.again.notify_one();
+        self.retry_scheduled.notify_one();
     }
 
     /// Queues the retries that are due at `now`, and returns the time of the next one.
@@ -127,13 +127,13 @@ pub(super) struct Writer {
 
 /// The outcome of one read, write or removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Done {
+enum IoOutcome {
     /// Finished; check the group for more work.
-    Well,
+    Finished,
     /// Failed; retry after a backoff.
-    Later,
+    Retry,
     /// Another process owns the slot.
-    Lost,
+    SlotLost,
 }
 
 impl Writer {
@@ -160,12 +160,12 @@ impl Writer {
 
     /// Runs one file operation for a group, and requeues the group if it has more.
     async fn serve(&self, cell: Arc<GroupCell>) {
-        let _at_work = self.groups.shared.slots.at_work();
+        let _io_guard = self.groups.shared.slots.io_guard();
         let Route::Here { slot, .. } = self.groups.route(cell.id()) else {
-            self.groups.send_away(&cell);
+            self.groups.unload_moved_group(&cell);
             return;
         };
-        let work = |state: &mut CellState| (!state.forgotten).then(|| state.offsets.work())?;
+        let work = |state: &mut CellState| (!state.unloaded).then(|| state.offsets.next_work())?;
         let Some(work) = work(&mut cell.lock()) else {
             return;
         };
@@ -175,59 +175,60 @@ impl Writer {
             Work::Remove => self.remove(&cell, slot).await,
         };
         match done {
-            Done::Well => {
-                if cell.lock().offsets.work().is_some() {
+            IoOutcome::Finished => {
+                if cell.lock().offsets.next_work().is_some() {
                     self.queue.push(cell);
                 } else {
-                    self.groups.forget_missing(cell.id());
+                    self.groups.unload_if_missing(cell.id());
                 }
             }
-            Done::Later => {
+            IoOutcome::Retry => {
                 let wait = cell.lock().offsets.failed();
-                self.queue.put_off(cell, self.env.clock.monotonic() + wait);
+                self.queue
+                    .schedule_retry(cell, self.env.clock.monotonic() + wait);
             }
-            Done::Lost => {
+            IoOutcome::SlotLost => {
                 tracing::info!(slot, "another process has taken over this group slot");
-                self.groups.lose(slot);
+                self.groups.unload_slot(slot);
             }
         }
     }
 
-    async fn read(&self, cell: &GroupCell, slot: u32) -> Done {
+    async fn read(&self, cell: &GroupCell, slot: u32) -> IoOutcome {
         match self.files.read(slot, cell.id()).await {
             Ok(file) => {
                 let now = self.groups.now();
-                self.groups.shared.slots.told(cell.id());
+                self.groups.shared.slots.mark_group_identified(cell.id());
                 let mut state = cell.lock();
                 let first = state.offsets.book.is_unread();
                 state.offsets.read(file, now.wall_ms);
                 if first {
                     self.groups.restore(cell.id(), &mut state, now);
-                    self.groups.keep_deadline(cell, &mut state);
+                    self.groups.schedule_deadline(cell, &mut state);
                 }
                 state.plan_removal();
-                self.groups.count_bytes(cell, &mut state);
-                Done::Well
+                self.groups.update_budgets(cell, &mut state);
+                IoOutcome::Finished
             }
-            Err(GroupFileError::Stale) => Done::Lost,
+            Err(GroupFileError::Stale) => IoOutcome::SlotLost,
             Err(error) => {
                 tracing::debug!(
                     %error,
                     group = %cell.id(),
                     "failed to read group offsets; will retry"
                 );
-                cell.lock().offsets.not_read();
-                Done::Later
+                cell.lock().offsets.read_failed();
+                IoOutcome::Retry
             }
         }
     }
 
     /// Removes the file of a deleted group. A failed removal is retried at the slot's next
     /// takeover.
-    async fn remove(&self, cell: &GroupCell, slot: u32) -> Done {
+    async fn remove(&self, cell: &GroupCell, slot: u32) -> IoOutcome {
         let outcome = self.files.remove(slot, cell.id()).await;
         if outcome == Err(GroupFileError::Stale) {
-            return Done::Lost;
+            return IoOutcome::SlotLost;
         }
         if let Err(error) = outcome {
             tracing::debug!(
@@ -237,10 +238,16 @@ impl Writer {
             );
         }
         cell.lock().offsets.removed();
-        Done::Well
+        IoOutcome::Finished
     }
 
-    async fn write(&self, cell: &GroupCell, slot: u32, image: &Image, kept: &Kept) -> Done {
+    async fn write(
+        &self,
+        cell: &GroupCell,
+        slot: u32,
+        image: &Image,
+        kept: &PreservedFields,
+    ) -> IoOutcome {
         let file = GroupOffsetsFile::of(cell.id(), &image.table, kept);
         let outcome = self.files.replace(slot, cell.id(), file).await;
         let count = match outcome {
@@ -253,9 +260,9 @@ impl Writer {
             Ok(()) => {
                 state.offsets.written(image);
                 state.plan_removal();
-                Done::Well
+                IoOutcome::Finished
             }
-            Err(GroupFileError::Stale) => Done::Lost,
+            Err(GroupFileError::Stale) => IoOutcome::SlotLost,
             Err(GroupFileError::MaybeApplied(error)) => {
                 tracing::warn!(
                     error,
@@ -263,20 +270,20 @@ impl Writer {
                     "failed to write group offsets; the outcome is unknown"
                 );
                 state.offsets.maybe_written();
-                Done::Later
+                IoOutcome::Retry
             }
             Err(error) => {
                 tracing::warn!(%error, group = %cell.id(), "failed to write group offsets");
                 state.offsets.not_written();
                 // The failed changes were discarded. Retry only if the file still needs a write.
                 if state.offsets.book.is_settled() {
-                    Done::Well
+                    IoOutcome::Finished
                 } else {
-                    Done::Later
+                    IoOutcome::Retry
                 }
             }
         };
-        self.groups.count_bytes(cell, &mut state);
+        self.groups.update_budgets(cell, &mut state);
         done
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use store_adapter::ids::{BrokerId, ProducerEpoch, ProducerId};
 use store_adapter::runtime::BoxFuture;
 
-use super::Received;
+use super::ReceivedEntry;
 use crate::volume::format::MarkerQueueFile;
 
 /// Why a marker queue file could not be written, read, renamed or removed.
@@ -47,7 +47,7 @@ pub struct QueueName {
 
 /// The status of a queue entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Standing {
+pub enum QueueEntryStatus {
     /// The receiver has not applied the entry yet.
     Queued,
     /// The receiver has applied the work in this file, which may be only part of the pending work.
@@ -59,7 +59,7 @@ pub enum Standing {
 
 /// An entry or done file that was found in a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stray {
+pub struct ListedFile {
     /// The name of the entry.
     pub name: QueueName,
     /// For a done file, the transaction number in its name.
@@ -78,18 +78,18 @@ pub trait QueueFiles: Send + Sync + Debug + 'static {
         entry: &'a MarkerQueueFile,
     ) -> BoxFuture<'a, Result<(), QueueFileError>>;
     /// The entries in this broker's queue.
-    fn received(&self) -> BoxFuture<'_, Result<Vec<Received>, QueueFileError>>;
+    fn received(&self) -> BoxFuture<'_, Result<Vec<ReceivedEntry>, QueueFileError>>;
     /// Durably renames an applied entry in this broker's queue to its done file. An entry without a
     /// transaction number is removed instead, because no coordinator waits for it. An entry that
     /// has gained work since it was read is left in place.
-    fn done<'a>(&'a self, one: &'a Received) -> BoxFuture<'a, Result<(), QueueFileError>>;
+    fn done<'a>(&'a self, one: &'a ReceivedEntry) -> BoxFuture<'a, Result<(), QueueFileError>>;
     /// The status of the entry for transaction `txn_seq`, which should list the work in `wanted`.
     fn look<'a>(
         &'a self,
         name: QueueName,
         txn_seq: u64,
         wanted: &'a MarkerQueueFile,
-    ) -> BoxFuture<'a, Result<Standing, QueueFileError>>;
+    ) -> BoxFuture<'a, Result<QueueEntryStatus, QueueFileError>>;
     /// Removes a done file.
     fn remove_done(
         &self,
@@ -97,7 +97,7 @@ pub trait QueueFiles: Send + Sync + Debug + 'static {
         txn_seq: u64,
     ) -> BoxFuture<'_, Result<(), QueueFileError>>;
     /// Every entry and done file of every queue.
-    fn all(&self) -> BoxFuture<'_, Result<Vec<Stray>, QueueFileError>>;
+    fn all(&self) -> BoxFuture<'_, Result<Vec<ListedFile>, QueueFileError>>;
     /// Removes a file returned by [`Self::all`].
-    fn remove<'a>(&'a self, stray: &'a Stray) -> BoxFuture<'a, Result<(), QueueFileError>>;
+    fn remove<'a>(&'a self, listed: &'a ListedFile) -> BoxFuture<'a, Result<(), QueueFileError>>;
 }

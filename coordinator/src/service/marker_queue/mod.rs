@@ -16,11 +16,15 @@ use store_adapter::ids::{BrokerId, ProducerEpoch, ProducerId};
 use store_adapter::runtime::{BoxFuture, Env};
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::files::{QueueFileError, QueueFiles, QueueName, Standing, Stray};
+pub use self::files::{ListedFile, QueueEntryStatus, QueueFileError, QueueFiles, QueueName};
 pub use self::owner::SettleError;
 
 use crate::service::txns::{Done, MarkerQueue, PortError};
 use crate::volume::format::MarkerQueueFile;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{ListedFile as Stray, QueueEntryStatus as Standing, ReceivedEntry as Received};
 
 /// A file operation to run in an I/O task.
 type Work = Box<dyn FnOnce(Arc<dyn QueueFiles>) -> BoxFuture<'static, ()> + Send>;
@@ -45,7 +49,7 @@ impl std::fmt::Debug for MarkerQueues {
 
 /// An entry in this broker's queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Received {
+pub struct ReceivedEntry {
     /// The producer ID in the file name.
     pub pid: ProducerId,
     /// The epoch of the records.
@@ -96,7 +100,7 @@ impl MarkerQueues {
     ///
     /// # Errors
     /// If the queue can't be read.
-    pub async fn received(&self) -> Result<Vec<Received>, QueueFileError> {
+    pub async fn received(&self) -> Result<Vec<ReceivedEntry>, QueueFileError> {
         let mut received = self
             .run(None, async move |files| files.received().await)
             .await?;
@@ -108,7 +112,7 @@ impl MarkerQueues {
     ///
     /// # Errors
     /// See [`QueueFileError`]. The acknowledgement may have been stored anyway.
-    pub async fn done(&self, one: &Received) -> Result<(), QueueFileError> {
+    pub async fn done(&self, one: &ReceivedEntry) -> Result<(), QueueFileError> {
         let one = one.clone();
         self.run(Some(one.pid), async move |files| files.done(&one).await)
             .await
@@ -123,7 +127,7 @@ impl MarkerQueues {
         name: QueueName,
         txn_seq: u64,
         wanted: MarkerQueueFile,
-    ) -> Result<Standing, QueueFileError> {
+    ) -> Result<QueueEntryStatus, QueueFileError> {
         self.run(Some(name.pid), async move |files| {
             files.look(name, txn_seq, &wanted).await
         })
@@ -145,7 +149,7 @@ impl MarkerQueues {
     ///
     /// # Errors
     /// If a queue can't be read.
-    pub async fn all(&self) -> Result<Vec<Stray>, QueueFileError> {
+    pub async fn all(&self) -> Result<Vec<ListedFile>, QueueFileError> {
         self.run(None, async move |files| files.all().await).await
     }
 
@@ -153,9 +157,9 @@ impl MarkerQueues {
     ///
     /// # Errors
     /// See [`QueueFileError`].
-    pub async fn remove(&self, stray: Stray) -> Result<(), QueueFileError> {
-        self.run(Some(stray.name.pid), async move |files| {
-            files.remove(&stray).await
+    pub async fn remove(&self, listed: ListedFile) -> Result<(), QueueFileError> {
+        self.run(Some(listed.name.pid), async move |files| {
+            files.remove(&listed).await
         })
         .await
     }
@@ -170,7 +174,7 @@ impl MarkerQueues {
         F: Future<Output = Result<T, QueueFileError>> + Send + 'static,
     {
         let stopped = || QueueFileError::Unavailable("the background task has stopped".to_owned());
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let work: Work = Box::new(move |files| {
             Box::pin(async move {
                 // The caller may have stopped waiting.
@@ -178,7 +182,7 @@ impl MarkerQueues {
             })
         });
         self.lane(producer).send(work).map_err(|_| stopped())?;
-        answer.await.unwrap_or_else(|_| Err(stopped()))
+        response.await.unwrap_or_else(|_| Err(stopped()))
     }
 }
 

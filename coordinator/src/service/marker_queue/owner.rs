@@ -5,9 +5,9 @@ use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{BrokerId, ProducerId};
 use uuid::Uuid;
 
-use super::{MarkerQueues, QueueFileError, QueueName, Standing};
+use super::{MarkerQueues, QueueEntryStatus, QueueFileError, QueueName};
 use crate::machine::txn::{EntryName, TxnError};
-use crate::service::txns::{OwedFile, Txns};
+use crate::service::txns::{PendingQueueFile, Txns};
 
 /// Why a transactional ID's pending markers could not be reconciled. The attempt is retried.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -31,12 +31,12 @@ impl MarkerQueues {
         own: BrokerId,
         is_deleted: impl Fn(Uuid) -> bool,
     ) {
-        if let Err(error) = self.try_settle(txns, id, own, is_deleted).await {
+        if let Err(error) = self.try_reconcile(txns, id, own, is_deleted).await {
             tracing::warn!(%id, %error, "failed to reconcile markers pending on other brokers");
         }
     }
 
-    async fn try_settle(
+    async fn try_reconcile(
         &self,
         txns: &Txns,
         id: &str,
@@ -47,62 +47,67 @@ impl MarkerQueues {
         txns.reroute(id, own).await?;
         // A failing queue must not block the other queues.
         let mut outcome = Ok(());
-        for owed in txns.owed_entries(id)? {
-            let settled = self.settle_entry(txns, id, owed).await;
-            outcome = outcome.and(settled);
+        for pending in txns.owed_entries(id)? {
+            let reconciled = self.reconcile_entry(txns, id, pending).await;
+            outcome = outcome.and(reconciled);
         }
         outcome
     }
 
-    async fn settle_entry(
+    async fn reconcile_entry(
         &self,
         txns: &Txns,
         id: &str,
-        mut owed: OwedFile,
+        mut pending: PendingQueueFile,
     ) -> Result<(), SettleError> {
         let name = QueueName {
-            to: owed.broker,
-            pid: ProducerId(owed.file.producer_id),
-            record_epoch: owed.record_epoch,
+            to: pending.broker,
+            pid: ProducerId(pending.file.producer_id),
+            record_epoch: pending.record_epoch,
         };
-        let txn_seq = owed.txn_seq;
+        let txn_seq = pending.txn_seq;
         loop {
-            let done = match self.look(name, txn_seq, owed.file.clone()).await? {
-                Standing::Queued => return Ok(()),
-                Standing::Missing if planted(Fault::OwedDropped) => Box::new(owed.file.clone()),
-                Standing::Missing => return Ok(self.put_again(id, name, owed).await?),
-                Standing::Done(done) => done,
+            let done = match self.look(name, txn_seq, pending.file.clone()).await? {
+                QueueEntryStatus::Queued => return Ok(()),
+                QueueEntryStatus::Missing if planted(Fault::OwedDropped) => {
+                    Box::new(pending.file.clone())
+                }
+                QueueEntryStatus::Missing => {
+                    return Ok(self.rewrite_entry(id, name, pending).await?);
+                }
+                QueueEntryStatus::Done(done) => done,
             };
-            let of = EntryName {
+            let entry_name = EntryName {
                 broker: name.to,
                 pid: name.pid,
                 record_epoch: name.record_epoch,
             };
             // Persist the acknowledgement first. Otherwise a crash in between would cause the entry
             // to be rewritten.
-            txns.confirm(id, &of, txn_seq, &done.asked()).await?;
+            txns.confirm(id, &entry_name, txn_seq, &done.pending_work())
+                .await?;
             self.remove_done(name, txn_seq).await?;
             // Work assigned to the broker after it read the entry is still pending.
             let mut left = txns.owed_entries(id)?.into_iter();
-            let same = |left: &OwedFile| {
+            let same = |left: &PendingQueueFile| {
                 left.txn_seq == txn_seq
                     && left.broker == name.to
                     && left.file.producer_id == name.pid.0
             };
             match left.rfind(same) {
-                Some(left) => owed = left,
+                Some(left) => pending = left,
                 None => return Ok(()),
             }
         }
     }
 
-    async fn put_again(
+    async fn rewrite_entry(
         &self,
         id: &str,
         name: QueueName,
-        owed: OwedFile,
+        pending: PendingQueueFile,
     ) -> Result<(), QueueFileError> {
-        match self.put(name, owed.file).await {
+        match self.put(name, pending.file).await {
             Ok(()) => tracing::info!(%id, to = name.to.0, "rewrote a marker queue entry"),
             Err(QueueFileError::Waits) => {
                 tracing::debug!(
@@ -121,13 +126,13 @@ impl MarkerQueues {
     /// # Errors
     /// If a queue can't be read, or a file not removed.
     pub async fn sweep(&self, txns: &Txns) -> Result<(), QueueFileError> {
-        for stray in self.all().await? {
-            let to = stray.name.to;
-            let Some(file) = &stray.file else { continue };
-            if txns.is_void(stray.name, file).await {
+        for listed in self.all().await? {
+            let to = listed.name.to;
+            let Some(file) = &listed.file else { continue };
+            if txns.is_obsolete(listed.name, file).await {
                 let (id, txn_seq) = (&file.transactional_id, file.txn_seq);
                 tracing::warn!(%id, txn_seq, to = to.0, "removing an obsolete marker queue file");
-                self.remove(stray).await?;
+                self.remove(listed).await?;
             }
         }
         Ok(())

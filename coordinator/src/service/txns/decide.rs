@@ -11,17 +11,19 @@ use tokio::sync::{oneshot, watch};
 
 use super::slot::Slot;
 use super::{SLOT_IDS_MAX, SlotCell, Txns};
-use crate::machine::txn::{self, Change, Ctx, Decision, END_WAIT_MS, Then, TxnEntry, TxnError};
+use crate::machine::txn::{
+    self, AfterPersist, Change, Ctx, Decision, END_WAIT_MS, TxnEntry, TxnError,
+};
 
 /// Initial backoff between attempts to complete a prepared transaction. It doubles up to
-/// `FINISH_AGAIN_MAX`.
-const FINISH_AGAIN: Duration = Duration::from_millis(10);
-const FINISH_AGAIN_MAX: Duration = Duration::from_secs(1);
+/// `FINISH_BACKOFF_MAX`.
+const FINISH_BACKOFF: Duration = Duration::from_millis(10);
+const FINISH_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// How long the request's own task retries before it leaves the work to the reconcile pass.
-const FINISH_FOR: Duration = Duration::from_secs(10);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 enum Step<R> {
-    Answer(R),
+    Respond(R),
     NeedsId,
     /// An earlier change to this ID is not durable yet.
     Busy,
@@ -30,13 +32,13 @@ enum Step<R> {
     Persist(
         oneshot::Receiver<Result<(), TxnError>>,
         Box<Change>,
-        Then<R>,
+        AfterPersist<R>,
     ),
 }
 
 /// A request's deadline on the monotonic clock, set when it first waits.
 #[derive(Debug, Default)]
-struct Patience(Option<Duration>);
+struct Deadline(Option<Duration>);
 
 impl Txns {
     pub(super) async fn decide<R: Clone>(
@@ -47,12 +49,13 @@ impl Txns {
         self.run(id, |_| true, decide).await
     }
 
-    /// Runs `decide` on the ID's entry until it yields a response. `surely` returns whether a
-    /// response that involves no write needs an ownership check. A rejection always needs one.
+    /// Runs `decide` on the ID's entry until it yields a response. `needs_owner_check` returns
+    /// whether a response that involves no write needs an ownership check. A rejection always needs
+    /// one.
     pub(super) async fn run<R: Clone>(
         &self,
         id: &str,
-        surely: impl Fn(&R) -> bool,
+        needs_owner_check: impl Fn(&R) -> bool,
         decide: impl Fn(Option<&TxnEntry>, &Ctx) -> Decision<R>,
     ) -> Result<R, TxnError> {
         if !self.shared.ports.homes.is_current() {
@@ -60,47 +63,52 @@ impl Txns {
         }
         let slot = self.slot(id)?;
         let id: Arc<str> = id.into();
-        let (mut busy, mut patience) = (Patience::default(), Patience::default());
+        let (mut busy, mut deadline) = (Deadline::default(), Deadline::default());
         let mut spare = None;
         loop {
-            let mut moved = slot.lock().moved.subscribe();
-            let step = match self.step(slot, &id, spare, &surely, &decide) {
+            let mut changes = slot.lock().changes.subscribe();
+            let step = match self.step(slot, &id, spare, &needs_owner_check, &decide) {
                 Ok(step) => step,
                 Err(error) => {
-                    self.owned(slot).await?;
+                    self.check_ownership(slot).await?;
                     return Err(error);
                 }
             };
             match step {
-                Step::Answer(reply) => {
-                    if surely(&reply) {
-                        self.owned(slot).await?;
+                Step::Respond(reply) => {
+                    if needs_owner_check(&reply) {
+                        self.check_ownership(slot).await?;
                     }
                     return Ok(reply);
                 }
                 Step::NeedsId => spare = Some(self.next_id().await?),
                 Step::Busy => {
-                    if !self.wait(&mut busy, &mut moved, END_WAIT_MS).await {
+                    if !self.wait(&mut busy, &mut changes, END_WAIT_MS).await {
                         return Err(TxnError::ConcurrentTransactions);
                     }
                 }
-                Step::Wait(ms, late) => {
-                    if !self.wait(&mut patience, &mut moved, ms).await {
-                        return Err(late);
+                Step::Wait(ms, timeout_error) => {
+                    if !self.wait(&mut deadline, &mut changes, ms).await {
+                        return Err(timeout_error);
                     }
                 }
                 Step::Persist(durable, change, then) => {
-                    let finish = !matches!(then, Then::Answer(_));
-                    self.carry_on(slot, &id, durable, *change, finish).await?;
+                    let finish = !matches!(then, AfterPersist::Answer(_));
+                    self.spawn_effects(slot, &id, durable, *change, finish)
+                        .await?;
                     spare = None;
                     match then {
-                        Then::Answer(reply) => return Ok(reply),
-                        Then::Finish(reply, late) => {
-                            return self.finished(slot, &id).await.then_some(reply).ok_or(late);
+                        AfterPersist::Answer(reply) => return Ok(reply),
+                        AfterPersist::Finish(reply, timeout_error) => {
+                            return self
+                                .wait_until_complete(slot, &id)
+                                .await
+                                .then_some(reply)
+                                .ok_or(timeout_error);
                         }
                         // The open transaction is now in `PrepareAbort`. The next iteration waits
                         // for it to complete.
-                        Then::AskAgain(_) => {}
+                        AfterPersist::AskAgain(_) => {}
                     }
                 }
             }
@@ -110,12 +118,12 @@ impl Txns {
     /// Checks on the volume that this broker still owns the slot, before a response based only on
     /// memory. A replaced owner misses later changes, and could report an open transaction as
     /// ended.
-    pub(super) async fn owned(&self, slot: &SlotCell) -> Result<(), TxnError> {
+    pub(super) async fn check_ownership(&self, slot: &SlotCell) -> Result<(), TxnError> {
         let (waiter, owned) = oneshot::channel();
         {
             let mut state = slot.lock();
             state.check()?;
-            state.ask_owner(waiter);
+            state.request_owner_check(waiter);
             self.queue_slot(slot, &mut state);
         }
         owned.await.unwrap_or(Err(TxnError::NotCoordinator))
@@ -129,7 +137,7 @@ impl Txns {
         slot: &SlotCell,
         id: &Arc<str>,
         spare: Option<ProducerId>,
-        surely: impl Fn(&R) -> bool,
+        needs_owner_check: impl Fn(&R) -> bool,
         decide: impl Fn(Option<&TxnEntry>, &Ctx) -> Decision<R>,
     ) -> Result<Step<R>, TxnError> {
         let mut state = slot.lock();
@@ -137,15 +145,15 @@ impl Txns {
         let ctx = self.ctx(&state, spare);
         if state.is_pending(id) {
             return Ok(match decide(state.entry(id), &ctx) {
-                Decision::Answer(reply) if !surely(&reply) => Step::Answer(reply),
+                Decision::Answer(reply) if !needs_owner_check(&reply) => Step::Respond(reply),
                 _ => Step::Busy,
             });
         }
         match decide(state.entry(id), &ctx) {
-            Decision::Answer(reply) => Ok(Step::Answer(reply)),
+            Decision::Answer(reply) => Ok(Step::Respond(reply)),
             Decision::Refuse(error) => Err(error),
             Decision::NeedsId => Ok(Step::NeedsId),
-            Decision::Wait(ms, late) => Ok(Step::Wait(ms, late)),
+            Decision::Wait(ms, timeout_error) => Ok(Step::Wait(ms, timeout_error)),
             Decision::Persist(change, then) => {
                 if state.entry(id).is_none() && state.len() >= SLOT_IDS_MAX {
                     return Err(TxnError::CoordinatorNotAvailable);
@@ -185,7 +193,7 @@ impl Txns {
     /// Applies a change's effects in a separate task, and waits until the change is durable and its
     /// fences are published (`INV-T4`). If `finish` is set, the task then completes the
     /// transaction.
-    async fn carry_on(
+    async fn spawn_effects(
         &self,
         slot: &SlotCell,
         id: &Arc<str>,
@@ -196,12 +204,12 @@ impl Txns {
         let (txns, slot, id) = (self.clone(), slot.clone(), id.clone());
         let (done, wait) = oneshot::channel();
         let task = async move {
-            let outcome = txns.follow(&slot, &id, durable, change).await;
+            let outcome = txns.apply_effects(&slot, &id, durable, change).await;
             done.send(outcome)
                 .unwrap_or_else(|_| tracing::trace!("result dropped; the caller is gone"));
             if finish {
                 // Even after an error the decision may be durable, and its records need markers.
-                txns.finish_soon(&slot, &id, outcome.is_err()).await;
+                txns.finish_with_retries(&slot, &id, outcome.is_err()).await;
             }
         };
         drop(self.shared.env.runtime.spawn("txn-effects", Box::pin(task)));
@@ -210,7 +218,7 @@ impl Txns {
 
     /// Waits until a change is durable (`INV-T1`), then records it in the history and publishes its
     /// fences.
-    async fn follow(
+    async fn apply_effects(
         &self,
         slot: &SlotCell,
         id: &str,
@@ -230,19 +238,19 @@ impl Txns {
     /// Completes a newly prepared transaction. Transient failures are retried with a short backoff,
     /// because a client is waiting. Lasting failures are left to the reconcile pass.
     ///
-    /// Set `again` if the transaction's fence may not have been published.
-    async fn finish_soon(self, slot: &SlotCell, id: &str, again: bool) {
+    /// Set `republish_fence` if the transaction's fence may not have been published.
+    async fn finish_with_retries(self, slot: &SlotCell, id: &str, republish_fence: bool) {
         let clock = self.shared.env.clock.clone();
-        let end = clock.monotonic() + FINISH_FOR;
+        let end = clock.monotonic() + FINISH_TIMEOUT;
         // Hold only a weak reference while sleeping, so that the service can shut down.
         let weak = Arc::downgrade(&self.shared);
-        let (mut txns, mut pause) = (self, FINISH_AGAIN);
+        let (mut txns, mut backoff) = (self, FINISH_BACKOFF);
         loop {
-            let finished = txns.finish(slot, id, again).await;
-            let is_left = slot.lock().is_unfinished(id);
-            let next = clock.monotonic() + pause;
+            let finished = txns.finish(slot, id, republish_fence).await;
+            let is_unfinished = slot.lock().is_unfinished(id);
+            let next = clock.monotonic() + backoff;
             match finished {
-                Err(error) if pause == FINISH_AGAIN => {
+                Err(error) if backoff == FINISH_BACKOFF => {
                     tracing::warn!(
                         %error,
                         %id,
@@ -256,12 +264,12 @@ impl Txns {
                 ),
                 Ok(()) => {}
             }
-            if !is_left || next > end {
+            if !is_unfinished || next > end {
                 return;
             }
             drop(txns);
-            clock.sleep(pause).await;
-            pause = (pause * 2).min(FINISH_AGAIN_MAX);
+            clock.sleep(backoff).await;
+            backoff = (backoff * 2).min(FINISH_BACKOFF_MAX);
             match weak.upgrade() {
                 Some(shared) => txns = Self { shared },
                 None => return,
@@ -282,10 +290,10 @@ impl Txns {
 
     /// Waits until the ID has no prepared transaction. Returns `false` on timeout or loss of the
     /// slot.
-    async fn finished(&self, slot: &SlotCell, id: &str) -> bool {
-        let mut patience = Patience::default();
+    async fn wait_until_complete(&self, slot: &SlotCell, id: &str) -> bool {
+        let mut deadline = Deadline::default();
         loop {
-            let mut moved = {
+            let mut changes = {
                 let state = slot.lock();
                 let entry = state.entry(id);
                 let prepared = entry.is_some_and(|entry| entry.state.prepared().is_some());
@@ -294,9 +302,9 @@ impl Txns {
                     Err(TxnError::NotCoordinator) => return false,
                     _ => {}
                 }
-                state.moved.subscribe()
+                state.changes.subscribe()
             };
-            if !self.wait(&mut patience, &mut moved, END_WAIT_MS).await {
+            if !self.wait(&mut deadline, &mut changes, END_WAIT_MS).await {
                 return false;
             }
         }
@@ -305,19 +313,19 @@ impl Txns {
     /// Waits for the slot to change. Returns `false` once `ms` have passed since the first wait.
     async fn wait(
         &self,
-        patience: &mut Patience,
-        moved: &mut watch::Receiver<u64>,
+        deadline: &mut Deadline,
+        changes: &mut watch::Receiver<u64>,
         ms: u64,
     ) -> bool {
         let clock = &self.shared.env.clock;
         let now = clock.monotonic();
-        let end = *patience.0.get_or_insert(now + Duration::from_millis(ms));
+        let end = *deadline.0.get_or_insert(now + Duration::from_millis(ms));
         let Some(left) = end.checked_sub(now).filter(|left| !left.is_zero()) else {
             return false;
         };
         tokio::select! {
             biased;
-            changed = moved.changed() => changed.is_ok(),
+            changed = changes.changed() => changed.is_ok(),
             () = clock.sleep(left) => false,
         }
     }

@@ -13,7 +13,7 @@ use crate::machine::txn::{Session, TxnEntry, TxnState};
 use crate::volume::format::{Extra, FormatError, SlotText, TxnEntryFile, TxnSlotFile};
 
 #[derive(Debug)]
-struct Known {
+struct IdState {
     entry: TxnEntry,
     /// JSON fields that this version does not recognize, preserved on rewrite.
     extra: Option<Box<Extra>>,
@@ -27,7 +27,7 @@ struct Known {
 /// B-tree has nearly one empty place for each occupied one.
 #[derive(Debug)]
 struct Cell {
-    known: Box<Known>,
+    state: Box<IdState>,
     /// Length of the ID's field in the file; 0 if it has not been written yet.
     len: u32,
     /// Whether the entry is active. A scan uses this to skip idle ids without reading them.
@@ -39,7 +39,7 @@ struct Cell {
 struct Unwritten {
     field: Vec<u8>,
     /// Whether the in-flight write includes this field.
-    taken: bool,
+    in_flight: bool,
 }
 
 /// The in-flight write.
@@ -92,40 +92,40 @@ impl Ids {
     }
 
     pub(super) fn entry(&self, id: &str) -> Option<&TxnEntry> {
-        self.cells.get(id).map(|cell| &cell.known.entry)
+        self.cells.get(id).map(|cell| &cell.state.entry)
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = (&Arc<str>, &TxnEntry)> {
         let cells = self.cells.iter();
-        cells.map(|(id, cell)| (id, &cell.known.entry))
+        cells.map(|(id, cell)| (id, &cell.state.entry))
     }
 
     /// IDs with an open or prepared transaction, or with an unconfirmed decision.
     pub(super) fn active(&self) -> impl Iterator<Item = (&Arc<str>, &TxnEntry)> {
         let cells = self.cells.iter().filter(|(_, cell)| cell.is_active);
-        cells.map(|(id, cell)| (id, &cell.known.entry))
+        cells.map(|(id, cell)| (id, &cell.state.entry))
     }
 
     /// Sets the ID's `finishing` flag and returns its old value, or `None` if the ID is unknown.
-    pub(super) fn finishing(&mut self, id: &str, finishing: bool) -> Option<bool> {
+    pub(super) fn set_finishing(&mut self, id: &str, set_finishing: bool) -> Option<bool> {
         let cell = self.cells.get_mut(id)?;
-        Some(std::mem::replace(&mut cell.known.finishing, finishing))
+        Some(std::mem::replace(&mut cell.state.finishing, set_finishing))
     }
 
     /// Notes a commit that found no transaction. Returns whether it is the current epoch's first.
     pub(super) fn first_early_commit(&mut self, id: &str, session: Session) -> bool {
         self.cells.get_mut(id).is_some_and(|cell| {
-            let known = &mut cell.known;
-            let is_current = (known.entry.pid, known.entry.epoch) == (session.pid, session.epoch);
-            is_current && known.early_commit.replace(session.epoch) != Some(session.epoch)
+            let state = &mut cell.state;
+            let is_current = (state.entry.pid, state.entry.epoch) == (session.pid, session.epoch);
+            is_current && state.early_commit.replace(session.epoch) != Some(session.epoch)
         })
     }
 
     /// Serializes `entry` as the ID's field in the file, keeping any unrecognized fields.
     pub(super) fn field(&self, id: &str, entry: &TxnEntry) -> Result<Vec<u8>, FormatError> {
-        let known = self.cells.get(id).map(|cell| &cell.known);
+        let state = self.cells.get(id).map(|cell| &cell.state);
         let none = Extra::new();
-        let extra = known.and_then(|known| known.extra.as_deref());
+        let extra = state.and_then(|state| state.extra.as_deref());
         TxnEntryFile::of(entry, extra.unwrap_or(&none)).field(id)
     }
 
@@ -142,8 +142,8 @@ impl Ids {
         let it = (Bound::Included(id), Bound::Included(id));
         if let Some((id, cell)) = self.cells.range_mut::<str, _>(it).next() {
             cell.set(entry);
-            let taken = false;
-            let unwritten = Unwritten { field, taken };
+            let in_flight = false;
+            let unwritten = Unwritten { field, in_flight };
             self.unwritten.insert(id.clone(), unwritten);
         }
     }
@@ -156,7 +156,7 @@ impl Ids {
     ) -> SlotText {
         let mut fields: BTreeMap<&Arc<str>, &[u8]> = BTreeMap::new();
         for (id, unwritten) in &mut self.unwritten {
-            unwritten.taken = true;
+            unwritten.in_flight = true;
             fields.insert(id, &unwritten.field);
         }
         for (id, field) in changed {
@@ -190,7 +190,7 @@ impl Ids {
         &mut self,
         changed: impl IntoIterator<Item = (Arc<str>, Option<TxnEntry>)>,
     ) {
-        self.unwritten.retain(|_, unwritten| !unwritten.taken);
+        self.unwritten.retain(|_, unwritten| !unwritten.in_flight);
         for (id, next) in changed {
             // An in-memory update made during the write was based on the entry being replaced.
             self.unwritten.remove(&id);
@@ -217,7 +217,7 @@ impl Ids {
     pub(super) fn not_written(&mut self) {
         self.writing = None;
         for unwritten in self.unwritten.values_mut() {
-            unwritten.taken = false;
+            unwritten.in_flight = false;
         }
     }
 }
@@ -230,15 +230,15 @@ impl Cell {
     fn new(entry: TxnEntry, extra: Extra, len: usize) -> Self {
         let extra = (!extra.is_empty()).then(|| Box::new(extra));
         let finishing = false;
-        let known = Known {
+        let state = IdState {
             entry,
             extra,
             finishing,
             early_commit: None,
         };
         let mut cell = Self {
-            is_active: is_active(&known.entry),
-            known: Box::new(known),
+            is_active: is_active(&state.entry),
+            state: Box::new(state),
             len: 0,
         };
         cell.set_len(len);
@@ -256,7 +256,7 @@ impl Cell {
 
     fn set(&mut self, entry: TxnEntry) {
         self.is_active = is_active(&entry);
-        self.known.entry = entry;
+        self.state.entry = entry;
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use store_adapter::ids::ProducerId;
-use store_adapter::volume::sum::with_sum;
+use store_adapter::volume::sum::with_checksum;
 
 use super::*;
 use crate::machine::txn::Client;
@@ -64,13 +64,13 @@ fn file(entries: &Entries) -> Bytes {
         .iter()
         .map(|(id, (entry, extra))| (id.to_string(), TxnEntryFile::of(entry, extra)));
     let ids = ids.collect();
-    with_sum(&encode(&TxnSlotFile { ids }).unwrap())
+    with_checksum(&encode(&TxnSlotFile { ids }).unwrap())
 }
 
 #[test]
-fn an_idle_id_is_small() {
+fn idle_id_state_stays_small() {
     // The allocator's next size class is 25% larger.
-    assert!(size_of::<Known>() <= 256);
+    assert!(size_of::<IdState>() <= 256);
     assert!(size_of::<Cell>() <= 16);
 }
 
@@ -78,10 +78,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn files_follow_each_other(steps in proptest::collection::vec(step(), 1..60)) {
+    fn incremental_write_equals_full_serialization(steps in proptest::collection::vec(step(), 1..60)) {
         let first: TxnSlotFile = decode(FIRST.as_bytes()).unwrap();
         let entries = first.ids.clone().into_iter();
-        let mut force: Entries = entries
+        let mut current: Entries = entries
             .map(|(id, entry)| (id.into(), entry.into_entry(7)))
             .collect();
         let mut ids = Ids::of(first, 7).unwrap();
@@ -90,7 +90,7 @@ proptest! {
             match step {
                 Step::Put(id, version) => {
                     let (id, next) = (NAMES[id], entry(version));
-                    if let Some((known, _)) = force.get_mut(id) {
+                    if let Some((known, _)) = current.get_mut(id) {
                         known.clone_from(&next);
                         let field = ids.field(id, &next).unwrap();
                         ids.put_unwritten(id, next, field);
@@ -101,7 +101,7 @@ proptest! {
                     let changes: BTreeMap<Arc<str>, Option<TxnEntry>> = changes
                         .map(|(id, version)| (NAMES[id].into(), version.map(entry)))
                         .collect();
-                    let mut expected = force.clone();
+                    let mut expected = current.clone();
                     let mut fields = BTreeMap::new();
                     for (id, next) in &changes {
                         change(&mut expected, id, next.clone());
@@ -117,7 +117,7 @@ proptest! {
                     match changes {
                         Some(changes) if done => {
                             for (id, next) in &changes {
-                                change(&mut force, id, next.clone());
+                                change(&mut current, id, next.clone());
                             }
                             ids.written(changes);
                         }
@@ -128,10 +128,10 @@ proptest! {
             }
             prop_assert_eq!(ids.is_writing(), writing.is_some());
             let known: Vec<_> = ids.entries().collect();
-            let expected = force.iter().map(|(id, (entry, _))| (id, entry));
+            let expected = current.iter().map(|(id, (entry, _))| (id, entry));
             prop_assert_eq!(known, expected.collect::<Vec<_>>());
-            prop_assert_eq!(ids.bytes(), file(&force).len());
-            for (id, (entry, _)) in &force {
+            prop_assert_eq!(ids.bytes(), file(&current).len());
+            for (id, (entry, _)) in &current {
                 prop_assert_eq!(ids.field_len(id), ids.field(id, entry).unwrap().len());
             }
         }

@@ -29,20 +29,26 @@ use store_adapter::runtime::{BoxFuture, Env};
 use tokio::sync::Notify;
 
 pub use self::files::{SlotFileError, SlotFiles};
-pub use self::passes::OwedFile;
+pub use self::passes::PendingQueueFile;
 pub use self::ports::{
-    Done, FenceSink, GroupDecisions, HistorySink, Homes, MarkerQueue, MarkerSink, PortError,
+    Done, FenceSink, GroupDecisions, HistorySink, MarkerQueue, MarkerSink, OwnerLookup, PortError,
     ProducerIdSource, TxnPorts,
 };
 use self::slot::Slot;
-pub use self::visit::{SlotGap, SlotState, Undecided};
+pub use self::visit::{PendingMarkerReport, SlotGap, SlotState};
 pub use self::writers::TxnCounters;
 use self::writers::{WRITERS, WriteQueue, Writer};
 use crate::machine::txn::{
-    self, AddClass, Added, Client, EndReply, EndTxn, Home, InitProducerId, InitReply, Named,
-    Session, TxnEntry, TxnError, Verified,
+    self, AddClass, Added, Client, Destination, EndReply, EndTxn, InitProducerId, InitReply,
+    RequestedPartition, Session, TxnEntry, TxnError, Verified,
 };
 use crate::slot_hash::fnv1a32;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    OwnerLookup as Homes, PendingMarkerReport as Undecided, PendingQueueFile as OwedFile,
+};
 
 /// Maximum IDs per slot. Further new IDs get `COORDINATOR_NOT_AVAILABLE (15)`.
 pub const SLOT_IDS_MAX: usize = 1 << 16;
@@ -244,24 +250,28 @@ impl Txns {
         &self,
         id: &str,
         session: Session,
-        named: &[Named],
+        requested: &[RequestedPartition],
         class: AddClass,
         client: Option<&Client>,
     ) -> Result<Added, TxnError> {
         self.decide(id, |entry, ctx| {
             // A topic may have been deleted and recreated while this request waited. Its stale ID
             // must not displace the new topic's partitions from the transaction.
-            let named: Vec<Named> = named.iter().map(|one| self.still_there(one)).collect();
-            txn::add_partitions(entry, session, &named, class, client, ctx)
+            let requested: Vec<RequestedPartition> = requested
+                .iter()
+                .map(|one| self.clear_deleted_topic_id(one))
+                .collect();
+            txn::add_partitions(entry, session, &requested, class, client, ctx)
         })
         .await
     }
 
     /// Copies a requested partition, clearing its topic ID if that topic has been deleted.
-    fn still_there(&self, one: &Named) -> Named {
-        let home = (self.shared.ports.homes).partition(&one.topic, one.topic_id, one.partition);
-        Named {
-            topic_id: one.topic_id.filter(|_| home != Home::Deleted),
+    fn clear_deleted_topic_id(&self, one: &RequestedPartition) -> RequestedPartition {
+        let destination =
+            (self.shared.ports.homes).partition(&one.topic, one.topic_id, one.partition);
+        RequestedPartition {
+            topic_id: one.topic_id.filter(|_| destination != Destination::Deleted),
             ..one.clone()
         }
     }
@@ -284,7 +294,7 @@ impl Txns {
         .await
     }
 
-    /// Reports which of the `asked` partitions are missing from the open transaction.
+    /// Reports which of the `requested` partitions are missing from the open transaction.
     ///
     /// # Errors
     /// As [`Txns::init_producer_id`].
@@ -292,14 +302,14 @@ impl Txns {
         &self,
         id: &str,
         session: Session,
-        asked: &[Named],
+        requested: &[RequestedPartition],
     ) -> Result<Verified, TxnError> {
         // This runs for a transaction's first batch on each partition, so success skips the
         // ownership check. If a replaced owner approves a transaction that has ended, the partition
         // already has its marker and rejects the batch.
-        let lacks = |verified: &Verified| !verified.missing.is_empty();
-        self.run(id, lacks, |entry, _| {
-            txn::verify_partitions(entry, session, asked)
+        let has_missing = |verified: &Verified| !verified.missing.is_empty();
+        self.run(id, has_missing, |entry, _| {
+            txn::verify_partitions(entry, session, requested)
         })
         .await
     }

@@ -15,14 +15,15 @@ use super::ports::PortError;
 use super::slot::Slot;
 use super::{SlotCell, Txns};
 use crate::machine::txn::{
-    self, Change, Decision, Dispatch, EntryName, OwedEntry, Plan, Then, TxnEntry, TxnError,
+    self, AfterPersist, Change, Decision, Dispatch, EntryName, PendingWork, Plan, TxnEntry,
+    TxnError,
 };
 use crate::service::marker_queue::QueueName;
 use crate::volume::format::MarkerQueueFile;
 
 /// An entry that must stay in a broker's marker queue until that broker confirms it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OwedFile {
+pub struct PendingQueueFile {
     /// The broker that must apply the entry.
     pub broker: BrokerId,
     /// The producer epoch of the transaction's records.
@@ -52,7 +53,7 @@ impl Drop for Finishing<'_> {
     }
 }
 
-fn seems_void(state: &Slot, name: QueueName, file: &MarkerQueueFile) -> bool {
+fn seems_obsolete(state: &Slot, name: QueueName, file: &MarkerQueueFile) -> bool {
     let id = &file.transactional_id;
     if state.check().is_err() || state.is_pending(id) {
         return false;
@@ -63,19 +64,20 @@ fn seems_void(state: &Slot, name: QueueName, file: &MarkerQueueFile) -> bool {
     let is = |pid, record_epoch, txn_seq| {
         (pid, record_epoch, Some(txn_seq)) == (name.pid, name.record_epoch, file.txn_seq)
     };
-    let about_to = txn::owed_by(entry)
+    let is_prepared = txn::dispatch_of(entry)
         .is_some_and(|decided| is(decided.pid, decided.record_epoch, decided.txn_seq));
-    let owes = entry.owed.iter().any(|owed| {
-        is(owed.producer_id, owed.record_epoch, owed.txn_seq) && owed.entries.contains_key(&name.to)
+    let is_unconfirmed = entry.owed.iter().any(|pending| {
+        is(pending.producer_id, pending.record_epoch, pending.txn_seq)
+            && pending.entries.contains_key(&name.to)
     });
-    !about_to && !owes
+    !is_prepared && !is_unconfirmed
 }
 
 /// Describes the first partition without a known leader, or group without a known coordinator.
-fn homeless(what: &OwedEntry) -> String {
-    let mut partitions = what.partitions.iter();
+fn describe_unrouted(work: &PendingWork) -> String {
+    let mut partitions = work.partitions.iter();
     let first = partitions.find_map(|(topic, numbers)| Some((topic, numbers.first()?)));
-    match (first, what.groups.first()) {
+    match (first, work.groups.first()) {
         (Some((topic, number)), _) => format!("partition {topic}-{number} has no known leader"),
         (None, Some(group)) => format!("group {group:?} has no known coordinator"),
         (None, None) => "part of the transaction has no known leader or coordinator".to_owned(),
@@ -95,7 +97,7 @@ impl Txns {
 
     /// IDs with markers or offset decisions that other brokers have not confirmed yet.
     pub fn owed(&self) -> Vec<Arc<str>> {
-        self.select(TxnEntry::owes)
+        self.select(TxnEntry::has_pending_work)
     }
 
     /// IDs that have been unused for `transactional.id.expiration.ms`.
@@ -170,9 +172,9 @@ impl Txns {
         id: &str,
         done: &EntryName,
         txn_seq: u64,
-        what: &OwedEntry,
+        work: &PendingWork,
     ) -> Result<bool, TxnError> {
-        self.amend(id, |entry| txn::confirm(entry, done, txn_seq, what))
+        self.amend(id, |entry| txn::confirm(entry, done, txn_seq, work))
             .await
     }
 
@@ -193,18 +195,18 @@ impl Txns {
     ///
     /// # Errors
     /// If the slot is loading, corrupt or owned by another broker.
-    pub fn owed_entries(&self, id: &str) -> Result<Vec<OwedFile>, TxnError> {
+    pub fn owed_entries(&self, id: &str) -> Result<Vec<PendingQueueFile>, TxnError> {
         let state = self.slot(id)?.lock();
         state.check()?;
         let ctx = self.ctx(&state, None);
         let mut entries = Vec::new();
-        for owed in state.entry(id).iter().flat_map(|entry| &entry.owed) {
-            for (broker, one) in &owed.entries {
-                entries.push(OwedFile {
+        for pending in state.entry(id).iter().flat_map(|entry| &entry.owed) {
+            for (broker, one) in &pending.entries {
+                entries.push(PendingQueueFile {
                     broker: *broker,
-                    record_epoch: owed.record_epoch,
-                    txn_seq: owed.txn_seq,
-                    file: MarkerQueueFile::of(id, owed, one, ctx.slot_epoch, ctx.now_ms),
+                    record_epoch: pending.record_epoch,
+                    txn_seq: pending.txn_seq,
+                    file: MarkerQueueFile::of(id, pending, one, ctx.slot_epoch, ctx.now_ms),
                 });
             }
         }
@@ -218,10 +220,10 @@ impl Txns {
     /// # Errors
     /// If the slot is unavailable or cannot be written.
     pub async fn reroute(&self, id: &str, own: BrokerId) -> Result<bool, TxnError> {
-        let homes = &self.shared.ports.homes;
+        let owners = &self.shared.ports.homes;
         self.amend(id, |entry| {
-            let partition = |topic: &str, id, partition| homes.partition(topic, id, partition);
-            let moved = txn::reroute(entry, own, partition, |group| homes.group(group));
+            let partition = |topic: &str, id, partition| owners.partition(topic, id, partition);
+            let moved = txn::reroute(entry, own, partition, |group| owners.group(group));
             moved.map(|(change, _)| change)
         })
         .await
@@ -229,13 +231,18 @@ impl Txns {
 
     /// Whether a queue entry or its done file is obsolete: this broker owns the ID's slot, and the
     /// entry matches neither an unconfirmed decision nor the prepared transaction.
-    pub async fn is_void(&self, name: QueueName, file: &MarkerQueueFile) -> bool {
+    pub async fn is_obsolete(&self, name: QueueName, file: &MarkerQueueFile) -> bool {
         let Ok(slot) = self.slot(&file.transactional_id) else {
             return false;
         };
-        let void = seems_void(&slot.lock(), name, file);
+        let obsolete = seems_obsolete(&slot.lock(), name, file);
         // A replaced owner does not know which entries its successor has queued.
-        void && self.owned(slot).await.is_ok()
+        obsolete && self.check_ownership(slot).await.is_ok()
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn is_void(&self, name: QueueName, file: &MarkerQueueFile) -> bool {
+        self.is_obsolete(name, file).await
     }
 
     async fn amend(
@@ -244,7 +251,7 @@ impl Txns {
         amend: impl Fn(&TxnEntry) -> Option<Change>,
     ) -> Result<bool, TxnError> {
         self.decide(id, |entry, _| match entry.and_then(&amend) {
-            Some(change) => Decision::Persist(Box::new(change), Then::Answer(true)),
+            Some(change) => Decision::Persist(Box::new(change), AfterPersist::Answer(true)),
             None => Decision::Answer(false),
         })
         .await
@@ -254,19 +261,19 @@ impl Txns {
     pub fn flush(&self) {
         for slot in self.shared.slots.values() {
             let mut state = slot.lock();
-            if state.is_soft() {
+            if state.is_dirty() {
                 self.queue_slot(slot, &mut state);
             }
         }
     }
 
-    /// Like [`Self::flush`], but waits up to `patience` for the writes.
-    pub async fn flushed(&self, patience: Duration) {
-        let late = self.shared.env.clock.sleep(patience);
+    /// Like [`Self::flush`], but waits up to `timeout` for the writes.
+    pub async fn flushed(&self, timeout: Duration) {
+        let deadline = self.shared.env.clock.sleep(timeout);
         let written = async {
             for slot in self.shared.slots.values() {
-                while let Some(mut moved) = self.flushing(slot) {
-                    if moved.changed().await.is_err() {
+                while let Some(mut changes) = self.start_flush(slot) {
+                    if changes.changed().await.is_err() {
                         return;
                     }
                 }
@@ -275,7 +282,7 @@ impl Txns {
         tokio::select! {
             biased;
             () = written => {}
-            () = late => tracing::warn!(
+            () = deadline => tracing::warn!(
                 "timed out flushing transaction state; unsaved completions will be repeated at the \
                  next startup"
             ),
@@ -283,115 +290,120 @@ impl Txns {
     }
 
     /// Schedules a write and subscribes to the slot's changes. `None` if nothing is unsaved.
-    fn flushing(&self, slot: &SlotCell) -> Option<watch::Receiver<u64>> {
+    fn start_flush(&self, slot: &SlotCell) -> Option<watch::Receiver<u64>> {
         let mut state = slot.lock();
         if !state.is_unwritten() {
             return None;
         }
         self.queue_slot(slot, &mut state);
-        Some(state.moved.subscribe())
+        Some(state.changes.subscribe())
     }
 
     /// Tries once to complete the ID's prepared transaction, unless it is marked as being completed
-    /// by another task. If `again` is set, republishes its fence first.
+    /// by another task. If `republish_fence` is set, republishes its fence first.
     pub(super) async fn finish(
         &self,
         slot: &SlotCell,
         id: &str,
-        again: bool,
+        republish_fence: bool,
     ) -> Result<(), PortError> {
         let Some(_finishing) = Finishing::begin(slot, id) else {
             return Ok(());
         };
-        let outcome = self.carry_out(slot, id, again).await;
+        let outcome = self.dispatch_and_complete(slot, id, republish_fence).await;
         let failed = outcome.as_ref().err().map(ToString::to_string);
-        slot.lock().tried(id, failed);
+        slot.lock().record_attempt(id, failed);
         outcome
     }
 
-    async fn carry_out(&self, slot: &SlotCell, id: &str, again: bool) -> Result<(), PortError> {
-        let (owed, epoch) = {
+    async fn dispatch_and_complete(
+        &self,
+        slot: &SlotCell,
+        id: &str,
+        republish_fence: bool,
+    ) -> Result<(), PortError> {
+        let (dispatch, epoch) = {
             let state = slot.lock();
             let entry = state.entry(id).filter(|_| state.check().is_ok());
-            let Some(owed) = entry.and_then(txn::owed_by) else {
+            let Some(dispatch) = entry.and_then(txn::dispatch_of) else {
                 return Ok(());
             };
-            (owed, self.ctx(&state, None).slot_epoch)
+            (dispatch, self.ctx(&state, None).slot_epoch)
         };
         let ports = &self.shared.ports;
         // The task or broker that decided may have stopped before it published the fence.
-        if let Some(fence) = owed.fence().filter(|_| again) {
+        if let Some(fence) = dispatch.fence().filter(|_| republish_fence) {
             ports.fences.publish(vec![fence]).await?;
         }
         let plan = txn::plan(
-            &owed,
+            &dispatch,
             |topic, topic_id, partition| ports.homes.partition(topic, topic_id, partition),
             |group| ports.homes.group(group),
         );
         // A failure at one broker does not hold up the others.
-        let mut outcome = self.write_here(&owed, &plan.local, epoch).await;
+        let mut outcome = self.write_local(&dispatch, &plan.local, epoch).await;
         let now_ms = self.shared.env.clock.wall_ms();
         for (broker, entry) in &plan.remote {
-            let queued = owed.owed(plan.remote.clone());
+            let queued = dispatch.owed(plan.remote.clone());
             let entry = MarkerQueueFile::of(id, &queued, entry, epoch, now_ms);
-            let put = ports.queue.enqueue(*broker, owed.record_epoch, entry);
+            let put = ports.queue.enqueue(*broker, dispatch.record_epoch, entry);
             outcome = outcome.and(put.await);
         }
         if !plan.homeless.is_empty() {
-            outcome = outcome.and(Err(PortError(homeless(&plan.homeless))));
+            outcome = outcome.and(Err(PortError(describe_unrouted(&plan.homeless))));
         }
         outcome?;
-        self.completed(slot, id, &owed, &plan)
+        self.mark_complete(slot, id, &dispatch, &plan)
     }
 
-    async fn write_here(
+    async fn write_local(
         &self,
-        owed: &Dispatch,
-        local: &OwedEntry,
+        dispatch: &Dispatch,
+        local: &PendingWork,
         epoch: i32,
     ) -> Result<(), PortError> {
         let ports = &self.shared.ports;
         if !local.partitions.is_empty() {
-            let order = Dispatch {
+            let local_dispatch = Dispatch {
                 partitions: local.partitions.clone(),
                 topic_ids: local.topic_ids.clone(),
                 groups: local.groups.clone(),
-                ..owed.clone()
+                ..dispatch.clone()
             };
-            ports.markers.write(order, epoch).await?;
+            ports.markers.write(local_dispatch, epoch).await?;
         }
         if !local.groups.is_empty() {
             // After the markers, so that offsets never become visible before the local records.
             let groups = local.groups.clone();
-            ports.groups.decide(groups, owed.end()).await?;
+            ports.groups.decide(groups, dispatch.end()).await?;
         }
         Ok(())
     }
 
-    fn completed(
+    fn mark_complete(
         &self,
         slot: &SlotCell,
         id: &str,
-        owed: &Dispatch,
+        dispatch: &Dispatch,
         plan: &Plan,
     ) -> Result<(), PortError> {
         let mut state = slot.lock();
         let ctx = self.ctx(&state, None);
         let entry = state.entry(id).filter(|_| state.check().is_ok());
-        let same = entry.filter(|entry| txn::owed_by(entry).as_ref() == Some(owed));
+        let same = entry.filter(|entry| txn::dispatch_of(entry).as_ref() == Some(dispatch));
         let Some(change) = same.and_then(|entry| txn::complete(entry, plan, &ctx)) else {
             // Another task completed the transaction, or the slot is no longer ready.
             return Ok(());
         };
         let start_ms = same.and_then(|entry| entry.start_ms);
         if let Some(next) = change.next {
-            let put = state.put_soft(id, next);
+            let put = state.put_derived(id, next);
             put.map_err(|error| PortError(error.to_string()))?;
         }
         let number = state.number;
         drop(state);
         let duration_ms = start_ms.map_or(0, |start| ctx.now_ms.saturating_sub(start).max(0));
-        (self.shared.ports.history).completed(owed.commit, duration_ms);
+        (self.shared.ports.history).completed(dispatch.commit, duration_ms);
         if let Some(transition) = &change.transition {
             self.shared.ports.history.record(number, id, transition);
         }

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::machine::group::GroupError;
 use crate::machine::group::offsets::TxnEnd;
-use crate::machine::txn::{Dispatch, Fence, Groups, Home, Transition};
+use crate::machine::txn::{Destination, Dispatch, Fence, Groups, Transition};
 use crate::service::groups::Offsets;
 use crate::service::producer_ids::{ProducerIdError, ProducerIds};
 use crate::volume::format::MarkerQueueFile;
@@ -31,11 +31,11 @@ pub trait ProducerIdSource: Send + Sync + Debug + 'static {
 }
 
 /// Looks up partition leaders and group coordinators.
-pub trait Homes: Send + Sync + Debug + 'static {
+pub trait OwnerLookup: Send + Sync + Debug + 'static {
     /// The leader of a partition. The topic is found by `id`, or by name if `id` is `None`.
-    fn partition(&self, topic: &str, id: Option<Uuid>, partition: i32) -> Home;
+    fn partition(&self, topic: &str, id: Option<Uuid>, partition: i32) -> Destination;
     /// The coordinator of a group.
-    fn group(&self, group: &str) -> Home;
+    fn group(&self, group: &str) -> Destination;
     /// False while this broker is out of touch with its cluster.
     fn is_current(&self) -> bool {
         true
@@ -46,7 +46,7 @@ pub trait Homes: Send + Sync + Debug + 'static {
 pub trait MarkerSink: Send + Sync + Debug + 'static {
     /// Completes when the marker is durable on all of `order.partitions`. Skips a partition that
     /// already has this producer's marker for the same or a later transaction.
-    fn write(&self, order: Dispatch, coordinator_epoch: i32) -> Done<'_>;
+    fn write(&self, dispatch: Dispatch, coordinator_epoch: i32) -> Done<'_>;
 }
 
 /// Commits or drops the staged offsets of groups that this broker coordinates.
@@ -92,7 +92,7 @@ pub struct TxnPorts {
     /// Allocates producer IDs.
     pub ids: Arc<dyn ProducerIdSource>,
     /// Looks up partition leaders and group coordinators.
-    pub homes: Arc<dyn Homes>,
+    pub homes: Arc<dyn OwnerLookup>,
     /// Writes markers to local partitions.
     pub markers: Arc<dyn MarkerSink>,
     /// Commits or drops the staged offsets of local groups.
@@ -125,19 +125,19 @@ impl GroupDecisions for Offsets {
                         let earlier = format!("group {group:?} has an earlier pending transaction");
                         outcome = outcome.and(Err(PortError(earlier)));
                     }
-                    Err(error) => outcome = outcome.and(Err(undecided(group, error))),
+                    Err(error) => outcome = outcome.and(Err(offset_decision_error(group, error))),
                 }
             }
             for (group, pending) in waiting {
                 let durable = pending.durable().await;
-                outcome = outcome.and(durable.map_err(|error| undecided(group, error)));
+                outcome = outcome.and(durable.map_err(|error| offset_decision_error(group, error)));
             }
             outcome
         })
     }
 }
 
-fn undecided(group: &str, error: GroupError) -> PortError {
+fn offset_decision_error(group: &str, error: GroupError) -> PortError {
     PortError(format!(
         "failed to commit or abort the pending offsets of group {group:?}: {error}"
     ))

@@ -29,7 +29,7 @@ pub(super) enum Phase {
     /// The slot serves requests.
     Ready,
     /// The file is corrupt.
-    Damaged,
+    Corrupt,
     /// This process does not own the slot.
     Lost,
 }
@@ -46,7 +46,7 @@ struct Pending {
     field: Vec<u8>,
     waiter: Option<Waiter>,
     /// Whether the in-flight write includes this change.
-    taken: bool,
+    in_flight: bool,
 }
 
 /// The in-memory state of one transaction slot.
@@ -58,24 +58,24 @@ pub(super) struct Slot {
     /// The owner epoch with which the slot is assigned to this broker, if it is.
     assigned: Option<OwnerEpoch>,
     /// The slot is newly assigned, and must be claimed once any in-flight operation ends.
-    gained: bool,
+    newly_assigned: bool,
     /// Consecutive attempts that found the file corrupt.
-    pub(super) damaged_looks: u32,
+    pub(super) corrupt_attempts: u32,
     /// The current entries, without the pending changes.
     ids: Ids,
     pending: BTreeMap<Arc<str>, Pending>,
     /// There may be unsaved, derivable changes. The next write or flush saves them.
-    soft: bool,
+    dirty: bool,
     /// For each ID, why the last attempt to complete its transaction failed.
     stuck: BTreeMap<Arc<str>, Arc<str>>,
     /// Requests waiting for an ownership check that has not started yet.
-    sure: Vec<Waiter>,
+    queued_checks: Vec<Waiter>,
     /// Requests whose ownership check is the in-flight operation.
-    asked: Vec<Waiter>,
+    running_checks: Vec<Waiter>,
     /// The slot is in the write queue, held by a writer, or waiting for a retry.
     pub(super) queued: bool,
     /// Incremented on each change that waiting requests should re-examine.
-    pub(super) moved: watch::Sender<u64>,
+    pub(super) changes: watch::Sender<u64>,
 }
 
 /// The next file operation for a writer to perform.
@@ -95,16 +95,16 @@ impl Slot {
             epoch: OwnerEpoch::default(),
             phase: Phase::Lost,
             assigned: None,
-            gained: false,
-            damaged_looks: 0,
+            newly_assigned: false,
+            corrupt_attempts: 0,
             ids: Ids::default(),
             pending: BTreeMap::new(),
-            soft: false,
+            dirty: false,
             stuck: BTreeMap::new(),
-            sure: Vec::new(),
-            asked: Vec::new(),
+            queued_checks: Vec::new(),
+            running_checks: Vec::new(),
             queued: false,
-            moved: watch::channel(0).0,
+            changes: watch::channel(0).0,
         }
     }
 
@@ -112,8 +112,8 @@ impl Slot {
     /// broker may have owned the slot in between.
     pub(super) fn assign(&mut self, epoch: Option<OwnerEpoch>) {
         if std::mem::replace(&mut self.assigned, epoch) != epoch {
-            self.lost();
-            self.gained = epoch.is_some();
+            self.mark_lost();
+            self.newly_assigned = epoch.is_some();
         }
     }
 
@@ -122,8 +122,8 @@ impl Slot {
         match self.phase {
             Phase::Ready => Ok(()),
             Phase::Claim | Phase::Reload | Phase::Rewrite => Err(TxnError::CoordinatorLoading),
-            Phase::Damaged => Err(TxnError::CoordinatorNotAvailable),
-            Phase::Lost if self.gained => Err(TxnError::CoordinatorLoading),
+            Phase::Corrupt => Err(TxnError::CoordinatorNotAvailable),
+            Phase::Lost if self.newly_assigned => Err(TxnError::CoordinatorLoading),
             Phase::Lost => Err(TxnError::NotCoordinator),
         }
     }
@@ -142,8 +142,8 @@ impl Slot {
 
     /// Number of IDs, including those whose creation is pending.
     pub(super) fn len(&self) -> usize {
-        let made = self.pending.keys().filter(|id| self.entry(id).is_none());
-        self.ids.len() + made.count()
+        let created = self.pending.keys().filter(|id| self.entry(id).is_none());
+        self.ids.len() + created.count()
     }
 
     pub(super) fn is_pending(&self, id: &str) -> bool {
@@ -175,7 +175,7 @@ impl Slot {
             next: next.cloned(),
             field,
             waiter,
-            taken: false,
+            in_flight: false,
         };
         self.pending.insert(id.clone(), pending);
         Ok(())
@@ -183,14 +183,14 @@ impl Slot {
 
     /// Applies a change in memory without waiting for a write. It must be derivable from durable
     /// state.
-    pub(super) fn put_soft(&mut self, id: &str, next: TxnEntry) -> Result<(), TxnError> {
+    pub(super) fn put_derived(&mut self, id: &str, next: TxnEntry) -> Result<(), TxnError> {
         if self.entry(id).is_none() {
             return Err(TxnError::InvalidProducerIdMapping);
         }
         let field = self.field(id, &next)?;
         self.ids.put_unwritten(id, next, field);
-        self.soft = true;
-        self.tell();
+        self.dirty = true;
+        self.notify();
         Ok(())
     }
 
@@ -214,7 +214,7 @@ impl Slot {
     /// Marks the ID's transaction as being completed. Returns `false` if it is already marked or
     /// the ID is unknown.
     pub(super) fn begin_finish(&mut self, id: &str) -> bool {
-        self.ids.finishing(id, true) == Some(false)
+        self.ids.set_finishing(id, true) == Some(false)
     }
 
     pub(super) fn first_early_commit(&mut self, id: &str, session: Session) -> bool {
@@ -222,12 +222,12 @@ impl Slot {
     }
 
     pub(super) fn end_finish(&mut self, id: &str) {
-        self.ids.finishing(id, false);
-        self.tell();
+        self.ids.set_finishing(id, false);
+        self.notify();
     }
 
     /// Records why an attempt to complete the ID's transaction failed, or clears that on success.
-    pub(super) fn tried(&mut self, id: &str, failed: Option<String>) {
+    pub(super) fn record_attempt(&mut self, id: &str, failed: Option<String>) {
         match failed.filter(|_| self.ids.entry(id).is_some()) {
             Some(why) => drop(self.stuck.insert(Arc::from(id), why.into())),
             None => drop(self.stuck.remove(id)),
@@ -242,19 +242,19 @@ impl Slot {
     /// Starts the next file operation, if any. This includes saving derivable changes.
     pub(super) fn work(&mut self) -> Option<Work> {
         match self.phase {
-            Phase::Claim | Phase::Damaged => Some(Work::Claim(self.epoch)),
+            Phase::Claim | Phase::Corrupt => Some(Work::Claim(self.epoch)),
             Phase::Reload => Some(Work::Load),
-            Phase::Rewrite => Some(Work::Write(self.image())),
+            Phase::Rewrite => Some(Work::Write(self.begin_write())),
             Phase::Ready => {
-                self.asked.append(&mut self.sure);
-                if self.pending.is_empty() && !self.asked.is_empty() {
+                self.running_checks.append(&mut self.queued_checks);
+                if self.pending.is_empty() && !self.running_checks.is_empty() {
                     return Some(Work::Check);
                 }
-                (self.soft || !self.pending.is_empty()).then(|| Work::Write(self.image()))
+                (self.dirty || !self.pending.is_empty()).then(|| Work::Write(self.begin_write()))
             }
             Phase::Lost => {
-                self.epoch = self.assigned.filter(|_| self.gained)?;
-                (self.phase, self.gained) = (Phase::Claim, false);
+                self.epoch = self.assigned.filter(|_| self.newly_assigned)?;
+                (self.phase, self.newly_assigned) = (Phase::Claim, false);
                 Some(Work::Claim(self.epoch))
             }
         }
@@ -264,49 +264,49 @@ impl Slot {
     pub(super) fn wants_work(&self) -> bool {
         match self.phase {
             Phase::Claim | Phase::Reload | Phase::Rewrite => true,
-            Phase::Ready => !self.pending.is_empty() || !self.sure.is_empty(),
-            Phase::Damaged => false,
-            Phase::Lost => self.gained,
+            Phase::Ready => !self.pending.is_empty() || !self.queued_checks.is_empty(),
+            Phase::Corrupt => false,
+            Phase::Lost => self.newly_assigned,
         }
     }
 
     /// Registers `waiter` for the next ownership check. A successful write counts as one.
-    pub(super) fn ask_owner(&mut self, waiter: Waiter) {
-        self.sure.push(waiter);
+    pub(super) fn request_owner_check(&mut self, waiter: Waiter) {
+        self.queued_checks.push(waiter);
     }
 
     /// Reports to the waiters that the finished operation confirmed ownership.
-    pub(super) fn owned(&mut self) {
-        for waiter in std::mem::take(&mut self.asked) {
-            answer(Some(waiter), Ok(()));
+    pub(super) fn owner_confirmed(&mut self) {
+        for waiter in std::mem::take(&mut self.running_checks) {
+            respond(Some(waiter), Ok(()));
         }
     }
 
     /// Fails the waiters of an ownership check that could not read the owner.
-    pub(super) fn not_checked(&mut self) {
-        self.refuse_asked(TxnError::CoordinatorNotAvailable);
+    pub(super) fn owner_check_failed(&mut self) {
+        self.fail_running_checks(TxnError::CoordinatorNotAvailable);
     }
 
-    fn refuse_asked(&mut self, error: TxnError) {
-        for waiter in std::mem::take(&mut self.asked) {
-            answer(Some(waiter), Err(error));
+    fn fail_running_checks(&mut self, error: TxnError) {
+        for waiter in std::mem::take(&mut self.running_checks) {
+            respond(Some(waiter), Err(error));
         }
     }
 
     /// Whether the slot has unsaved derivable changes or a write in flight.
     pub(super) fn is_unwritten(&self) -> bool {
-        self.phase == Phase::Ready && (self.soft || self.ids.is_writing())
+        self.phase == Phase::Ready && (self.dirty || self.ids.is_writing())
     }
 
     /// Whether the slot may have derivable changes that no write has picked up yet.
-    pub(super) fn is_soft(&self) -> bool {
-        self.soft && self.phase == Phase::Ready
+    pub(super) fn is_dirty(&self) -> bool {
+        self.dirty && self.phase == Phase::Ready
     }
 
-    fn image(&mut self) -> SlotText {
-        self.soft = false;
+    fn begin_write(&mut self) -> SlotText {
+        self.dirty = false;
         let changed = self.pending.iter_mut().map(|(id, pending)| {
-            pending.taken = true;
+            pending.in_flight = true;
             (id, &*pending.field)
         });
         self.ids.write(changed)
@@ -329,39 +329,39 @@ impl Slot {
         self.ids = ids.map_err(|error| SlotFileError::Damaged(error.0))?;
         self.pending.clear();
         self.stuck.clear();
-        self.damaged_looks = 0;
-        self.soft = false;
+        self.corrupt_attempts = 0;
+        self.dirty = false;
         // A claim syncs the file. After a write with an unknown outcome it must be rewritten.
         self.phase = match self.phase {
             Phase::Reload => Phase::Rewrite,
             _ => Phase::Ready,
         };
-        self.tell();
+        self.notify();
         Ok(())
     }
 
     pub(super) fn written(&mut self) {
         self.phase = Phase::Ready;
-        self.owned();
+        self.owner_confirmed();
         let changed = self.take_pending(true).into_iter();
         self.ids.written(changed.map(|(id, pending)| {
-            answer(pending.waiter, Ok(()));
+            respond(pending.waiter, Ok(()));
             (id, pending.next)
         }));
-        self.tell();
+        self.notify();
     }
 
     /// Removes and returns the pending changes; if `taken`, only those of the in-flight write.
-    fn take_pending(&mut self, taken: bool) -> BTreeMap<Arc<str>, Pending> {
+    fn take_pending(&mut self, only_in_flight: bool) -> BTreeMap<Arc<str>, Pending> {
         let all = std::mem::take(&mut self.pending).into_iter();
-        let (out, left) = all.partition(|(_, pending)| pending.taken || !taken);
+        let (out, left) = all.partition(|(_, pending)| pending.in_flight || !only_in_flight);
         self.pending = left;
         out
     }
 
     /// Handles a write that definitely failed, by dropping the pending changes it included.
     pub(super) fn not_written(&mut self) {
-        self.soft = true;
+        self.dirty = true;
         self.drop_pending(TxnError::CoordinatorNotAvailable, true);
     }
 
@@ -371,37 +371,37 @@ impl Slot {
         self.drop_pending(TxnError::CoordinatorNotAvailable, false);
     }
 
-    pub(super) fn damaged(&mut self) {
-        self.phase = Phase::Damaged;
-        self.damaged_looks = self.damaged_looks.saturating_add(1);
+    pub(super) fn mark_corrupt(&mut self) {
+        self.phase = Phase::Corrupt;
+        self.corrupt_attempts = self.corrupt_attempts.saturating_add(1);
         self.drop_pending(TxnError::CoordinatorNotAvailable, false);
     }
 
-    pub(super) fn lost(&mut self) {
+    pub(super) fn mark_lost(&mut self) {
         self.phase = Phase::Lost;
         self.drop_pending(TxnError::NotCoordinator, false);
         self.ids = Ids::default();
         self.stuck.clear();
     }
 
-    fn drop_pending(&mut self, error: TxnError, only_taken: bool) {
+    fn drop_pending(&mut self, error: TxnError, only_in_flight: bool) {
         self.ids.not_written();
-        if !only_taken {
-            self.asked.append(&mut self.sure);
+        if !only_in_flight {
+            self.running_checks.append(&mut self.queued_checks);
         }
-        self.refuse_asked(error);
-        for pending in self.take_pending(only_taken).into_values() {
-            answer(pending.waiter, Err(error));
+        self.fail_running_checks(error);
+        for pending in self.take_pending(only_in_flight).into_values() {
+            respond(pending.waiter, Err(error));
         }
-        self.tell();
+        self.notify();
     }
 
-    fn tell(&self) {
-        self.moved.send_modify(|count| *count += 1);
+    fn notify(&self) {
+        self.changes.send_modify(|count| *count += 1);
     }
 }
 
-fn answer(waiter: Option<Waiter>, outcome: Result<(), TxnError>) {
+fn respond(waiter: Option<Waiter>, outcome: Result<(), TxnError>) {
     if let Some(waiter) = waiter
         && waiter.send(outcome).is_err()
     {

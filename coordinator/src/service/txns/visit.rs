@@ -33,7 +33,7 @@ pub struct SlotGap {
 
 /// The markers still pending for a set of producers, as reported by one or more coordinators.
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
-pub struct Undecided {
+pub struct PendingMarkerReport {
     /// For each producer, the partitions whose transaction is decided but may lack its marker.
     pub partitions: BTreeMap<ProducerId, TopicPartitions>,
     /// The transactional IDs of those producers.
@@ -42,7 +42,7 @@ pub struct Undecided {
     pub slots: BTreeSet<u32>,
 }
 
-impl Undecided {
+impl PendingMarkerReport {
     /// Merges in another coordinator's report.
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {
@@ -63,19 +63,19 @@ impl Txns {
             .unwrap_or_default()
     }
 
-    /// Calls `look` for every ID that this broker coordinates, and returns the skipped slots.
-    /// `look` runs under the slot lock, so it must be quick.
-    pub fn visit(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
+    /// Calls `visitor` for every ID that this broker coordinates, and returns the skipped slots.
+    /// `visitor` runs under the slot lock, so it must be quick.
+    pub fn visit(&self, visitor: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
         let numbers = 0..self.shared.count;
         numbers
-            .filter_map(|number| self.visit_slot(number, look))
+            .filter_map(|number| self.visit_slot(number, visitor))
             .collect()
     }
 
     /// Like [`Self::visit`], but only for IDs with an open or prepared transaction, or with a
     /// decision that other brokers have not confirmed.
-    pub fn visit_active(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
-        let mut each = |slot: &Slot| slot.active().for_each(|(id, entry)| look(id, entry));
+    pub fn visit_active(&self, visitor: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
+        let mut each = |slot: &Slot| slot.active().for_each(|(id, entry)| visitor(id, entry));
         let numbers = 0..self.shared.count;
         numbers
             .filter_map(|number| self.read_slot(number, &mut each))
@@ -85,14 +85,14 @@ impl Txns {
     fn visit_slot(
         &self,
         number: u32,
-        look: &mut dyn FnMut(&Arc<str>, &TxnEntry),
+        visitor: &mut dyn FnMut(&Arc<str>, &TxnEntry),
     ) -> Option<SlotGap> {
         self.read_slot(number, |slot| {
-            slot.entries().for_each(|(id, entry)| look(id, entry));
+            slot.entries().for_each(|(id, entry)| visitor(id, entry));
         })
     }
 
-    fn read_slot(&self, number: u32, look: impl FnOnce(&Slot)) -> Option<SlotGap> {
+    fn read_slot(&self, number: u32, visitor: impl FnOnce(&Slot)) -> Option<SlotGap> {
         let gap = |state| SlotGap {
             slot: number,
             state,
@@ -103,11 +103,11 @@ impl Txns {
         let slot = slot.lock();
         match slot.phase {
             Phase::Ready => {
-                look(&slot);
+                visitor(&slot);
                 None
             }
             Phase::Claim | Phase::Reload | Phase::Rewrite => Some(gap(SlotState::Loading)),
-            Phase::Damaged => Some(gap(SlotState::Damaged)),
+            Phase::Corrupt => Some(gap(SlotState::Damaged)),
             Phase::Lost if slot.wants_work() => Some(gap(SlotState::Loading)),
             Phase::Lost => Some(gap(SlotState::Elsewhere)),
         }
@@ -125,22 +125,22 @@ impl Txns {
     }
 
     /// Collects the results of `take` for the IDs that this broker coordinates, in slot order,
-    /// yielding between slots. Skips slots of other brokers, and corrupt slots unless `whole` is
-    /// set.
+    /// yielding between slots. Skips slots of other brokers, and corrupt slots unless `require_all`
+    /// is set.
     ///
     /// # Errors
     /// [`TxnError::CoordinatorLoading`] while a slot is loading, as the list would be incomplete.
-    /// [`TxnError::CoordinatorNotAvailable`] if `whole` is set and a slot is corrupt.
+    /// [`TxnError::CoordinatorNotAvailable`] if `require_all` is set and a slot is corrupt.
     pub async fn list<R>(
         &self,
-        whole: bool,
+        require_all: bool,
         mut take: impl FnMut(&Arc<str>, &TxnEntry) -> Option<R>,
     ) -> Result<Vec<R>, TxnError> {
         let mut listed = Vec::new();
         for number in 0..self.shared.count {
             let gap = self.visit_slot(number, &mut |id, entry| listed.extend(take(id, entry)));
-            if let Some(refused) = gap.and_then(|gap| refused(gap, whole)) {
-                return Err(refused);
+            if let Some(error) = gap.and_then(|gap| gap_error(gap, require_all)) {
+                return Err(error);
             }
             tokio::task::yield_now().await;
         }
@@ -151,13 +151,17 @@ impl Txns {
     /// slots.
     ///
     /// # Errors
-    /// As [`Txns::list`] with `whole` set, since a corrupt slot may hold any decision. Also if a
-    /// slot's owner cannot be read.
-    pub async fn undecided(&self, wanted: &BTreeSet<ProducerId>) -> Result<Undecided, TxnError> {
-        let mut found = Undecided::default();
+    /// As [`Txns::list`] with `require_all` set, since a corrupt slot may hold any decision. Also
+    /// if a slot's owner cannot be read.
+    pub async fn undecided(
+        &self,
+        wanted: &BTreeSet<ProducerId>,
+    ) -> Result<PendingMarkerReport, TxnError> {
+        let mut found = PendingMarkerReport::default();
         for (&number, slot) in &self.shared.slots {
             // A replaced owner knows nothing of later decisions. Its slot becomes a gap here.
-            if let Err(error @ TxnError::CoordinatorNotAvailable) = self.owned(slot).await {
+            if let Err(error @ TxnError::CoordinatorNotAvailable) = self.check_ownership(slot).await
+            {
                 return Err(error);
             }
             let ids = &mut found.ids;
@@ -168,7 +172,7 @@ impl Txns {
             });
             match gap {
                 None => drop(found.slots.insert(number)),
-                Some(gap) => refused(gap, true).map_or(Ok(()), Err)?,
+                Some(gap) => gap_error(gap, true).map_or(Ok(()), Err)?,
             }
             tokio::task::yield_now().await;
         }
@@ -194,7 +198,10 @@ impl Txns {
                 continue;
             };
             for pid in txn::producers(entry).filter(|pid| wanted.contains(pid)) {
-                txn::merge(found.entry(pid).or_default(), txn::undecided(entry, pid));
+                txn::merge(
+                    found.entry(pid).or_default(),
+                    txn::awaiting_marker(entry, pid),
+                );
             }
         }
         Ok(found)
@@ -242,10 +249,10 @@ impl LastUse for Txns {
 }
 
 /// The error for a listing that lacks this slot, or `None` if the slot may be skipped.
-fn refused(gap: SlotGap, whole: bool) -> Option<TxnError> {
+fn gap_error(gap: SlotGap, require_all: bool) -> Option<TxnError> {
     match gap.state {
         SlotState::Loading => Some(TxnError::CoordinatorLoading),
-        SlotState::Damaged => whole.then_some(TxnError::CoordinatorNotAvailable),
+        SlotState::Damaged => require_all.then_some(TxnError::CoordinatorNotAvailable),
         SlotState::Elsewhere => None,
     }
 }

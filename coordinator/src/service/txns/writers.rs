@@ -17,10 +17,10 @@ use crate::volume::format::TxnSlotFile;
 /// Number of I/O tasks, and so of slots that can be read or written concurrently.
 pub(super) const WRITERS: usize = 16;
 /// Backoff before a failed claim, read or write is retried.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// How many times the backoff doubles for a slot that stays corrupt: up to 8 s.
-const DAMAGED_DOUBLINGS: u32 = 4;
+const CORRUPT_DOUBLINGS: u32 = 4;
 
 /// Counters of slot file writes.
 #[derive(Debug, Default)]
@@ -91,7 +91,7 @@ impl Writer {
             let mut state = slot.lock();
             (state.number, state.work())
         };
-        let well = match work {
+        let succeeded = match work {
             None => true,
             Some(Work::Claim(epoch)) => {
                 let claimed = self.files.claim(number, epoch).await;
@@ -111,8 +111,8 @@ impl Writer {
                 true
             }
         };
-        if !well {
-            self.again_later(slot);
+        if !succeeded {
+            self.retry_later(slot);
             return;
         }
         let more = {
@@ -126,13 +126,13 @@ impl Writer {
     }
 
     /// Requeues the slot after a backoff, which doubles while the slot stays corrupt.
-    fn again_later(&self, slot: Arc<Mutex<Slot>>) {
+    fn retry_later(&self, slot: Arc<Mutex<Slot>>) {
         let queue = self.queue.clone();
-        let looks = slot.lock().damaged_looks;
-        let pause = AGAIN * 2_u32.pow(looks.saturating_sub(1).min(DAMAGED_DOUBLINGS));
-        let pause = self.env.clock.sleep(pause);
+        let attempts = slot.lock().corrupt_attempts;
+        let backoff = RETRY_BACKOFF * 2_u32.pow(attempts.saturating_sub(1).min(CORRUPT_DOUBLINGS));
+        let backoff = self.env.clock.sleep(backoff);
         let task = async move {
-            pause.await;
+            backoff.await;
             queue.push(slot);
         };
         drop(self.env.runtime.spawn("txn-slot-again", Box::pin(task)));
@@ -149,14 +149,14 @@ impl Writer {
         match loaded {
             Ok(()) => return true,
             Err(SlotFileError::Stale) => {
-                state.lost();
+                state.mark_lost();
                 return true;
             }
             Err(SlotFileError::Damaged(why)) => {
-                if state.phase != Phase::Damaged {
+                if state.phase != Phase::Corrupt {
                     tracing::warn!(slot = state.number, why, "transaction slot is corrupt");
                 }
-                state.damaged();
+                state.mark_corrupt();
             }
             Err(error) => {
                 tracing::warn!(
@@ -191,12 +191,12 @@ impl Writer {
                     slot = state.number,
                     "another process has taken over this transaction slot"
                 );
-                state.lost();
+                state.mark_lost();
                 return true;
             }
             Err(SlotFileError::Damaged(why)) => {
                 tracing::warn!(slot = state.number, why, "transaction slot is corrupt");
-                state.damaged();
+                state.mark_corrupt();
             }
             Err(SlotFileError::MaybeApplied(error)) => {
                 tracing::warn!(
@@ -219,13 +219,13 @@ fn checked(slot: &Mutex<Slot>, outcome: Result<(), SlotFileError>) {
     let mut state = slot.lock();
     match outcome {
         _ if state.phase == Phase::Lost => {}
-        Ok(()) => state.owned(),
+        Ok(()) => state.owner_confirmed(),
         Err(SlotFileError::Stale) => {
             tracing::info!(
                 slot = state.number,
                 "another process has taken over this transaction slot"
             );
-            state.lost();
+            state.mark_lost();
         }
         Err(error) => {
             tracing::warn!(
@@ -233,7 +233,7 @@ fn checked(slot: &Mutex<Slot>, outcome: Result<(), SlotFileError>) {
                 %error,
                 "failed to read the owner of a transaction slot"
             );
-            state.not_checked();
+            state.owner_check_failed();
         }
     }
 }

@@ -148,7 +148,7 @@ impl Format for AssignmentFile {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{golden, keeps_unknown};
+    use super::super::tests::{assert_golden, assert_keeps_unknown};
     use super::super::{decode, rfc3339};
     use super::*;
 
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn sample() {
+    fn golden_sample_round_trips() {
         let at = rfc3339(1_790_000_000_000);
         let value = AssignmentFile {
             controller_epoch: 3,
@@ -204,12 +204,12 @@ mod tests {
             shards: slots(),
             extra: Extra::new(),
         };
-        golden(SAMPLE, &value);
-        keeps_unknown::<AssignmentFile>(SAMPLE);
+        assert_golden(SAMPLE, &value);
+        assert_keeps_unknown::<AssignmentFile>(SAMPLE);
     }
 
     #[test]
-    fn a_file_without_our_fields_is_read() {
+    fn file_without_slots_and_shards_is_accepted() {
         let old = r#"{"controllerEpoch":1,"assignmentVersion":2,"generatedAt":"x",
             "controller":"kaas-1","brokers":[{"id":"kaas-1","health":"dead"}],
             "partitions":[],"consumerGroups":[{"groupId":"g","broker":"kaas-1","epoch":4}]}"#;
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictory_lists_are_damage() {
+    fn inconsistent_lists_are_corruption() {
         let twice = SAMPLE.replace(
             r#""partitions":["#,
             concat!(

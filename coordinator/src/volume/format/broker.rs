@@ -54,7 +54,7 @@ impl Format for Registration {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{golden, keeps_unknown};
+    use super::super::tests::{assert_golden, assert_keeps_unknown};
     use super::*;
 
     const SAMPLE: &str = concat!(
@@ -64,7 +64,7 @@ mod tests {
     );
 
     #[test]
-    fn sample() {
+    fn golden_sample_round_trips() {
         let mut value = Registration {
             id: BrokerId(0),
             instance: 4,
@@ -82,14 +82,14 @@ mod tests {
             stopped: false,
             extra: Extra::new(),
         };
-        golden(SAMPLE, &value);
-        keeps_unknown::<Registration>(SAMPLE);
+        assert_golden(SAMPLE, &value);
+        assert_keeps_unknown::<Registration>(SAMPLE);
         value.stopped = true;
-        golden(&SAMPLE.replace("0\"}", "0\",\"stopped\":true}"), &value);
+        assert_golden(&SAMPLE.replace("0\"}", "0\",\"stopped\":true}"), &value);
     }
 
     #[test]
-    fn padding_behind_the_object_is_no_damage() {
+    fn trailing_padding_is_not_corruption() {
         let padded = format!("{SAMPLE}          ");
         assert!(super::super::decode::<Registration>(padded.as_bytes()).is_ok());
     }

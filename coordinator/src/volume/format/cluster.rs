@@ -66,14 +66,14 @@ fn is_zero(value: &i64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{golden, keeps_unknown};
+    use super::super::tests::{assert_golden, assert_keeps_unknown};
     use super::*;
 
     const SAMPLE: &str =
         r#"{"version":1,"clusterId":"Ej5FZ-ibS9OkVkJmFBdAAA","txnSlots":50,"groupSlots":50}"#;
 
     #[test]
-    fn sample() {
+    fn golden_sample_round_trips() {
         let value = ClusterFile {
             version: CLUSTER_VERSION,
             cluster_id: "Ej5FZ-ibS9OkVkJmFBdAAA".into(),
@@ -84,8 +84,8 @@ mod tests {
             broker_configs: BTreeMap::new(),
             extra: Extra::new(),
         };
-        golden(SAMPLE, &value);
-        keeps_unknown::<ClusterFile>(SAMPLE);
+        assert_golden(SAMPLE, &value);
+        assert_keeps_unknown::<ClusterFile>(SAMPLE);
         let changed = ClusterFile {
             features: BTreeMap::from([("transaction.version".to_owned(), 2)]),
             features_epoch: 3,
@@ -93,8 +93,8 @@ mod tests {
         };
         let features = r#""features":{"transaction.version":2},"featuresEpoch":3}"#;
         let sample = SAMPLE.replace('}', &format!(",{features}"));
-        golden(&sample, &changed);
-        keeps_unknown::<ClusterFile>(&sample);
+        assert_golden(&sample, &changed);
+        assert_keeps_unknown::<ClusterFile>(&sample);
 
         let set = |value: &str| BTreeMap::from([("log.retention.ms".into(), value.into())]);
         let altered = ClusterFile {
@@ -103,11 +103,11 @@ mod tests {
         };
         let configs =
             r#""brokerConfigs":{"":{"log.retention.ms":"1"},"0":{"log.retention.ms":"2"}}}"#;
-        golden(&SAMPLE.replace('}', &format!(",{configs}")), &altered);
+        assert_golden(&SAMPLE.replace('}', &format!(",{configs}")), &altered);
     }
 
     #[test]
-    fn levels_below_0_are_damage() {
+    fn negative_feature_level_or_epoch_is_corruption() {
         for features in [
             r#""features":{"transaction.version":-1}"#,
             r#""featuresEpoch":-1"#,
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_without_slots_is_damaged() {
+    fn zero_slots_is_corruption() {
         let sample = SAMPLE.replace("\"txnSlots\":50", "\"txnSlots\":0");
         assert!(super::super::decode::<ClusterFile>(sample.as_bytes()).is_err());
     }

@@ -173,19 +173,19 @@ impl Serialize for Field<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::golden;
+    use super::super::tests::assert_golden;
     use super::super::{decode, encode};
     use super::*;
 
     #[test]
-    fn samples() {
+    fn golden_samples_round_trip() {
         let mut value = FencesFile::default();
-        golden("{}", &value);
+        assert_golden("{}", &value);
         value.fences.insert(1_099_511_627_779, 5);
-        golden(r#"{"1099511627779":5}"#, &value);
+        assert_golden(r#"{"1099511627779":5}"#, &value);
         value.seen_ms.insert(1_099_511_627_779, 9);
         value.extra.insert("zz".into(), true.into());
-        golden(
+        assert_golden(
             r#"{"+seenMs":{"1099511627779":9},"1099511627779":5,"zz":true}"#,
             &value,
         );
@@ -194,7 +194,7 @@ mod tests {
         value.fences.insert(2, 7);
         value.seen_ms.insert(999, 3);
         value.extra.insert("01".into(), 1.into());
-        golden(
+        assert_golden(
             concat!(
                 r#"{"+seenMs":{"1099511627779":9,"999":3},"01":1,"#,
                 r#""1099511627779":5,"2":7,"999":1,"zz":true}"#
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_the_oldest_go() {
+    fn oldest_fences_are_dropped_over_the_limit() {
         let mut file = FencesFile::default();
         for pid in 0..16 {
             file.raise(pid, 1, 100 - pid);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_epoch_stands_until_it_is_old() {
+    fn fence_keeps_highest_epoch_until_it_expires() {
         let mut file: FencesFile = decode(br#"{"7":3}"#).unwrap();
         assert!(!file.raise(7, 3, 10) && !file.raise(7, 2, 10) && file.raise(7, 4, 10));
         assert!(file.raise(8, 1, 50));

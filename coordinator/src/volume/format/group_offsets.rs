@@ -109,7 +109,7 @@ pub struct StagedOffsetEntry {
 
 /// The fields of a file that [`OffsetTable`] does not hold. They are written back unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Kept {
+pub struct PreservedFields {
     /// The `fence` field, which other implementations write.
     pub fence: Option<Value>,
     /// Unknown fields.
@@ -121,13 +121,13 @@ impl Format for GroupOffsetsFile {
     const LEN_MAX: u64 = 2 * BYTES_MAX as u64;
 
     fn check(&self) -> Result<(), FormatError> {
-        self.contradiction()
+        self.inconsistency()
             .map_or(Ok(()), |why| Err(FormatError(why)))
     }
 }
 
 impl GroupOffsetsFile {
-    fn contradiction(&self) -> Option<String> {
+    fn inconsistency(&self) -> Option<String> {
         let Some(offsets) = &self.offsets else {
             let bare = Self {
                 group: self.group.clone(),
@@ -144,12 +144,12 @@ impl GroupOffsetsFile {
         if let Some(key) = offsets.keys().find(|key| split(key).is_none()) {
             return Some(format!("key {key:?} is not in the form topic/partition"));
         }
-        let beside = self.metadata.keys().chain(self.leader_epoch.keys());
-        let beside = beside
+        let other_keys = self.metadata.keys().chain(self.leader_epoch.keys());
+        let other_keys = other_keys
             .chain(self.commit_ts.keys())
             .chain(self.expire_ts.keys());
-        let mut beside = beside.chain(self.offset_seq.keys());
-        if let Some(key) = beside.find(|key| !offsets.contains_key(*key)) {
+        let mut other_keys = other_keys.chain(self.offset_seq.keys());
+        if let Some(key) = other_keys.find(|key| !offsets.contains_key(*key)) {
             return Some(format!("{key:?} has commit metadata but no offset"));
         }
         let next = self.seq.unwrap_or(0);
@@ -158,14 +158,14 @@ impl GroupOffsetsFile {
                 "offset {key:?} has sequence number {seq}, which must be less than seq ({next})"
             ));
         }
-        self.staged_contradiction(next).or_else(|| {
+        self.staged_inconsistency(next).or_else(|| {
             let bad = |text: &&String| producer_id(text).is_none();
             let bad = self.applied_txn.keys().find(bad)?;
             Some(format!("{bad:?} is not a producer id"))
         })
     }
 
-    fn staged_contradiction(&self, next: u64) -> Option<String> {
+    fn staged_inconsistency(&self, next: u64) -> Option<String> {
         let mut seen = BTreeSet::new();
         for txn in &self.staged {
             let id = txn.producer_id;
@@ -217,11 +217,11 @@ impl GroupOffsetsFile {
     }
 
     /// Converts a group's table to its file.
-    pub fn of(group: &str, table: &OffsetTable, kept: &Kept) -> Self {
+    pub fn of(group: &str, table: &OffsetTable, preserved: &PreservedFields) -> Self {
         let mut file = Self {
             group: Some(group.to_owned()),
             deleted: table.is_deleted(),
-            extra: kept.extra.clone(),
+            extra: preserved.extra.clone(),
             ..Self::default()
         };
         if file.deleted {
@@ -241,7 +241,7 @@ impl GroupOffsetsFile {
             insert(&mut file.offset_seq, &key, committed.seq);
         }
         file.offsets = Some(offsets);
-        file.fence.clone_from(&kept.fence);
+        file.fence.clone_from(&preserved.fence);
         file.seq = Some(table.next_seq());
         let staged = table.staged().iter();
         file.staged = staged
@@ -271,7 +271,7 @@ impl GroupOffsetsFile {
 
     /// Returns the table and the fields to write back unchanged. An offset without a commit time
     /// gets `now_ms` (ms since the Unix epoch), so it never expires early.
-    pub fn into_table(self, now_ms: i64) -> (OffsetTable, Kept) {
+    pub fn into_table(self, now_ms: i64) -> (OffsetTable, PreservedFields) {
         let ids = self.applied_txn.keys();
         let applied: Vec<(String, Applied)> = ids
             .filter_map(|id| Some((id.clone(), self.applied(id, now_ms)?)))
@@ -311,20 +311,23 @@ impl GroupOffsetsFile {
         }
         let ids = self.topic_ids.into_iter();
         parts.topic_ids = ids.map(|(topic, id)| (names.get(&topic), id)).collect();
-        let mut kept = Kept {
+        let mut preserved = PreservedFields {
             fence: self.fence,
             extra: self.extra,
         };
         let mut table = OffsetTable::from(parts);
-        let stored = kept.extra.remove(generation::FIELD);
+        let stored = preserved.extra.remove(generation::FIELD);
         table.generation = stored
             .as_ref()
             .and_then(generation::from_value)
             .map(Arc::new);
         // A release that does not know the field also keeps it in a tombstone.
-        let stored = kept.extra.remove(roster::FIELD).filter(|_| !self.deleted);
+        let stored = preserved
+            .extra
+            .remove(roster::FIELD)
+            .filter(|_| !self.deleted);
         table.roster = stored.as_ref().and_then(roster::from_value).map(Arc::new);
-        (table, kept)
+        (table, preserved)
     }
 }
 
@@ -389,7 +392,7 @@ fn flat<T>(topics: &BTreeMap<Arc<str>, BTreeMap<i32, T>>) -> impl Iterator<Item 
     topics.iter().flat_map(|(topic, partitions)| {
         partitions
             .iter()
-            .map(move |(partition, of)| (&**topic, *partition, of))
+            .map(move |(partition, value)| (&**topic, *partition, value))
     })
 }
 

@@ -1,6 +1,6 @@
 //! Tests of a group's offsets file: golden samples, older files and corruption.
 
-use super::super::tests::{golden, keeps_unknown};
+use super::super::tests::{assert_golden, assert_keeps_unknown};
 use super::super::{decode, encode};
 use super::*;
 
@@ -18,19 +18,19 @@ const OLD: &str = concat!(
     r#"{"offsets":{"in/0":42,"out/1":3},"metadata":{"in/0":"m"},"#,
     r#""fence":{"assignment_version":7,"controller_epoch":2}}"#
 );
-const GONE: &str = r#"{"group":"g1","deleted":true}"#;
+const DELETED: &str = r#"{"group":"g1","deleted":true}"#;
 
 fn read(text: &str) -> GroupOffsetsFile {
     decode(text.as_bytes()).unwrap()
 }
 
 #[test]
-fn the_sample_survives_the_table() {
+fn golden_sample_round_trips_through_offset_table() {
     let file = read(SAMPLE);
-    golden(SAMPLE, &file);
-    keeps_unknown::<GroupOffsetsFile>(SAMPLE);
-    let (table, kept) = file.clone().into_table(5);
-    assert_eq!(GroupOffsetsFile::of("g1", &table, &kept), file);
+    assert_golden(SAMPLE, &file);
+    assert_keeps_unknown::<GroupOffsetsFile>(SAMPLE);
+    let (table, preserved) = file.clone().into_table(5);
+    assert_eq!(GroupOffsetsFile::of("g1", &table, &preserved), file);
     let first = table.get("in", 0).unwrap();
     assert_eq!((first.offset, &*first.metadata), (42, "host-1"));
     assert_eq!((first.leader_epoch, first.seq), (Some(2), Some(9)));
@@ -41,10 +41,10 @@ fn the_sample_survives_the_table() {
 }
 
 #[test]
-fn a_file_of_an_older_volume_loads_and_keeps_what_is_not_ours() {
+fn older_file_loads_and_preserves_foreign_fields() {
     let file = read(OLD);
-    golden(OLD, &file);
-    let (table, kept) = file.into_table(1_790_000_000_000);
+    assert_golden(OLD, &file);
+    let (table, preserved) = file.into_table(1_790_000_000_000);
     let first = table.get("in", 0).unwrap();
     assert_eq!(
         (first.offset, first.seq, first.leader_epoch),
@@ -52,20 +52,20 @@ fn a_file_of_an_older_volume_loads_and_keeps_what_is_not_ours() {
     );
     assert_eq!(first.commit_ms, Some(1_790_000_000_000));
     assert_eq!((table.next_seq(), table.protocol_type()), (0, None));
-    let written = GroupOffsetsFile::of("g", &table, &kept);
+    let written = GroupOffsetsFile::of("g", &table, &preserved);
     let text = String::from_utf8(encode(&written).unwrap().to_vec()).unwrap();
     let fence = r#""fence":{"assignment_version":7,"controller_epoch":2},"group":"g","seq":0"#;
     assert!(text.contains(fence), "{text}");
 }
 
 #[test]
-fn a_deleted_group_is_its_name() {
-    let file = read(GONE);
-    golden(GONE, &file);
-    keeps_unknown::<GroupOffsetsFile>(GONE);
-    let (table, kept) = file.clone().into_table(0);
+fn deleted_group_round_trips_as_tombstone() {
+    let file = read(DELETED);
+    assert_golden(DELETED, &file);
+    assert_keeps_unknown::<GroupOffsetsFile>(DELETED);
+    let (table, preserved) = file.clone().into_table(0);
     assert!(table.is_deleted() && table.has_no_offsets());
-    assert_eq!(GroupOffsetsFile::of("g1", &table, &kept), file);
+    assert_eq!(GroupOffsetsFile::of("g1", &table, &preserved), file);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn keys_are_split_from_the_right() {
 }
 
 #[test]
-fn contradictions_are_damage() {
+fn inconsistent_content_is_corruption() {
     let sample = |from: &str, to: &str| {
         let changed = SAMPLE.replace(from, to);
         assert_ne!(changed, SAMPLE, "{from}");

@@ -32,19 +32,19 @@ impl Format for IdBlockFile {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{golden, keeps_unknown};
+    use super::super::tests::{assert_golden, assert_keeps_unknown};
     use super::*;
 
     const SAMPLE: &str = r#"{"nextBlock":3000}"#;
 
     #[test]
-    fn sample() {
+    fn golden_sample_round_trips() {
         let value = IdBlockFile {
             next_block: 3000,
             extra: Extra::new(),
         };
-        golden(SAMPLE, &value);
-        keeps_unknown::<IdBlockFile>(SAMPLE);
+        assert_golden(SAMPLE, &value);
+        assert_keeps_unknown::<IdBlockFile>(SAMPLE);
         assert!(super::super::decode::<IdBlockFile>(br#"{"nextBlock":-1}"#).is_err());
     }
 }

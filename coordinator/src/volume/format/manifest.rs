@@ -41,7 +41,7 @@ impl Format for Manifest {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{golden, keeps_unknown};
+    use super::super::tests::{assert_golden, assert_keeps_unknown};
     use super::*;
 
     const SAMPLE: &str = concat!(
@@ -50,7 +50,7 @@ mod tests {
     );
 
     #[test]
-    fn sample() {
+    fn golden_sample_round_trips() {
         let value = Manifest {
             epoch: 2,
             high_watermark: 1000,
@@ -58,8 +58,8 @@ mod tests {
             topic_id: Some(Uuid::from_u128(0x1234_5678_9abc_4def_8123_4567_89ab_cdef)),
             extra: Extra::new(),
         };
-        golden(SAMPLE, &value);
-        keeps_unknown::<Manifest>(SAMPLE);
+        assert_golden(SAMPLE, &value);
+        assert_keeps_unknown::<Manifest>(SAMPLE);
         let bad = SAMPLE.replace("\"logStartOffset\":10", "\"logStartOffset\":1001");
         assert!(super::super::decode::<Manifest>(bad.as_bytes()).is_err());
     }

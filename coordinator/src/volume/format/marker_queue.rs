@@ -6,9 +6,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::txn_slot::{TopicPartitionsEntry, group_set, ids, list, names, sets};
+use super::txn_slot::{
+    TopicPartitionsEntry, groups_from_file, partitions_from_file, partitions_to_file,
+    topic_ids_from_file, topic_ids_to_file,
+};
 use super::{Extra, Format, FormatError};
-use crate::machine::txn::{Owed, OwedEntry};
+use crate::machine::txn::{PendingDecision, PendingWork};
 
 /// One marker queue entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,20 +51,20 @@ impl MarkerQueueFile {
     /// Builds the queue entry for the work that is pending on one broker.
     pub fn of(
         transactional_id: &str,
-        owed: &Owed,
-        entry: &OwedEntry,
+        decision: &PendingDecision,
+        entry: &PendingWork,
         coordinator_epoch: i32,
         now_ms: i64,
     ) -> Self {
         Self {
             transactional_id: transactional_id.to_owned(),
-            producer_id: owed.producer_id.0,
-            producer_epoch: owed.marker_epoch.0,
-            commit: owed.commit,
+            producer_id: decision.producer_id.0,
+            producer_epoch: decision.marker_epoch.0,
+            commit: decision.commit,
             coordinator_epoch,
-            partitions: list(&entry.partitions),
-            txn_seq: Some(owed.txn_seq),
-            topic_ids: ids(&entry.topic_ids),
+            partitions: partitions_to_file(&entry.partitions),
+            txn_seq: Some(decision.txn_seq),
+            topic_ids: topic_ids_to_file(&entry.topic_ids),
             groups: entry.groups.iter().map(ToString::to_string).collect(),
             enqueued_ms: Some(now_ms),
             extra: Extra::new(),
@@ -78,27 +81,37 @@ impl MarkerQueueFile {
     }
 
     /// The partitions and groups that this entry lists.
-    pub fn asked(&self) -> OwedEntry {
-        let mut partitions = sets(self.partitions.clone());
+    pub fn pending_work(&self) -> PendingWork {
+        let mut partitions = partitions_from_file(self.partitions.clone());
         partitions.retain(|_, numbers| !numbers.is_empty());
-        let mut topic_ids = names(self.topic_ids.clone());
+        let mut topic_ids = topic_ids_from_file(self.topic_ids.clone());
         topic_ids.retain(|topic, _| partitions.contains_key(topic));
-        OwedEntry {
+        PendingWork {
             partitions,
             topic_ids,
-            groups: group_set(self.groups.clone()),
+            groups: groups_from_file(self.groups.clone()),
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn asked(&self) -> PendingWork {
+        self.pending_work()
     }
 
     /// A copy with the same decision that lists only the partitions and groups in `asked`.
     #[must_use]
-    pub fn asking(&self, asked: &OwedEntry) -> Self {
+    pub fn with_work(&self, work: &PendingWork) -> Self {
         Self {
-            partitions: list(&asked.partitions),
-            topic_ids: ids(&asked.topic_ids),
-            groups: asked.groups.iter().map(ToString::to_string).collect(),
+            partitions: partitions_to_file(&work.partitions),
+            topic_ids: topic_ids_to_file(&work.topic_ids),
+            groups: work.groups.iter().map(ToString::to_string).collect(),
             ..self.clone()
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn asking(&self, work: &PendingWork) -> Self {
+        self.with_work(work)
     }
 }
 
@@ -121,7 +134,7 @@ impl Format for MarkerQueueFile {
 #[cfg(test)]
 mod tests {
     use super::super::decode;
-    use super::super::tests::{golden, keeps_unknown};
+    use super::super::tests::{assert_golden, assert_keeps_unknown};
     use super::*;
 
     const SAMPLE: &str = concat!(
@@ -131,7 +144,7 @@ mod tests {
     );
 
     #[test]
-    fn sample() {
+    fn golden_sample_round_trips() {
         let value = MarkerQueueFile {
             transactional_id: "tx".into(),
             producer_id: 7,
@@ -148,12 +161,12 @@ mod tests {
             enqueued_ms: Some(1_790_000_000_000),
             extra: Extra::new(),
         };
-        golden(SAMPLE, &value);
-        keeps_unknown::<MarkerQueueFile>(SAMPLE);
+        assert_golden(SAMPLE, &value);
+        assert_keeps_unknown::<MarkerQueueFile>(SAMPLE);
     }
 
     #[test]
-    fn an_entry_of_an_older_volume_reads() {
+    fn older_entry_is_accepted_and_negative_numbers_are_not() {
         let old = r#"{"transactionalId":"t","producerId":7,"producerEpoch":2,"#;
         let old = format!(r#"{old}"commit":false,"partitions":[]}}"#);
         let read: MarkerQueueFile = decode(old.as_bytes()).unwrap();

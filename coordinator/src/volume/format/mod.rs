@@ -29,13 +29,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use store_adapter::volume::sum::check_sum;
+use store_adapter::volume::sum::verify_checksum;
 
 pub use assignment::{AssignmentFile, BrokerEntry, Health, PartitionEntry, Role, SlotEntry};
 pub use broker::{Listener, Registration};
 pub use cluster::{CLUSTER_VERSION, ClusterFile, GROUP_SLOTS, TXN_SLOTS};
 pub use fences::{FENCES_MAX, FencesFile};
-pub use group_offsets::{GroupOffsetsFile, Kept, StagedEntry, StagedOffsetEntry};
+pub use group_offsets::{GroupOffsetsFile, PreservedFields, StagedEntry, StagedOffsetEntry};
 pub use id_block::IdBlockFile;
 pub use manifest::Manifest;
 pub use marker_queue::MarkerQueueFile;
@@ -45,14 +45,22 @@ pub(crate) use sharing::{Catalog, CatalogTopic, MemberInfo, SHARED_VERSION, Secr
 pub use slot_text::{SlotEdit, SlotText};
 pub use snapshot::{
     AbortedEntry, LastBatch, MarkerEntry, OpenEntry, ProducerEntry, ProducerSnapshot, RecentBatch,
-    Restored, SNAPSHOT_VERSION, TxnIndexSnapshot, Writer, restore,
+    Restored, SNAPSHOT_VERSION, SnapshotWriter, TxnIndexSnapshot, restore,
 };
 pub use time::rfc3339;
 pub use tombstone::TopicTombstone;
 pub use topic::{TopicConfigFile, TopicIdFile};
 pub use txn_history::{HISTORY_LINE_MAX, HistoryLine};
 pub use txn_slot::{
-    ClientEntry, OwedBrokerEntry, OwedFile, TopicPartitionsEntry, TxnEntryFile, TxnSlotFile,
+    ClientEntry, PendingBrokerEntry, PendingDecisionEntry, TopicPartitionsEntry, TxnEntryFile,
+    TxnSlotFile,
+};
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    PendingBrokerEntry as OwedBrokerEntry, PendingDecisionEntry as OwedFile,
+    PreservedFields as Kept, SnapshotWriter as Writer,
 };
 
 /// Fields that this version does not know, kept on rewrite.
@@ -77,7 +85,7 @@ pub trait Format: Serialize + DeserializeOwned {
 /// Parses a file and verifies its trailing checksum, if it has one. Never panics, and memory use is
 /// bounded by the input's length.
 pub fn decode<T: Format>(bytes: &[u8]) -> Result<T, FormatError> {
-    check_sum(bytes).map_err(|error| FormatError(error.to_string()))?;
+    verify_checksum(bytes).map_err(|error| FormatError(error.to_string()))?;
     let value: T = serde_json::from_slice(bytes).map_err(|error| FormatError(error.to_string()))?;
     value.check()?;
     Ok(value)
@@ -117,14 +125,14 @@ mod tests {
     use super::*;
 
     /// Checks that decoding and encoding `sample` reproduces it exactly.
-    pub(super) fn golden<T: Format + Debug + PartialEq>(sample: &str, value: &T) {
+    pub(super) fn assert_golden<T: Format + Debug + PartialEq>(sample: &str, value: &T) {
         let read: T = decode(sample.as_bytes()).unwrap();
         assert_eq!(&read, value);
         assert_eq!(encode(value).unwrap(), sample.as_bytes());
     }
 
     /// Checks that an unknown field survives a rewrite, as the last field.
-    pub(super) fn keeps_unknown<T: Format + Debug>(sample: &str) {
+    pub(super) fn assert_keeps_unknown<T: Format + Debug>(sample: &str) {
         let with = format!(
             "{},\"zzFuture\":{{\"a\":[1,null]}}}}",
             sample.strip_suffix('}').unwrap()
@@ -134,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_is_an_error_and_never_a_panic() {
+    fn malformed_input_is_rejected_without_panic() {
         let deep = "[".repeat(100_000);
         for bytes in [
             &b""[..],

@@ -75,10 +75,10 @@ struct ClassicEntry {
 }
 
 pub(super) fn to_value(roster: &Roster) -> Value {
-    let (mut subscriptions, mut places) = (Vec::new(), BTreeMap::new());
+    let (mut subscriptions, mut indexes) = (Vec::new(), BTreeMap::new());
     let members = roster.members.values().map(|member| {
-        let place = places.entry(Arc::as_ptr(&member.subscription));
-        let place = place.or_insert_with(|| {
+        let index = indexes.entry(Arc::as_ptr(&member.subscription));
+        let index = index.or_insert_with(|| {
             let Subscription { names, regex } = Subscription::clone(&member.subscription);
             subscriptions.push(SubscriptionEntry {
                 topics: names,
@@ -86,7 +86,7 @@ pub(super) fn to_value(roster: &Roster) -> Value {
             });
             subscriptions.len() - 1
         });
-        MemberEntry::of(member, *place)
+        MemberEntry::of(member, *index)
     });
     let entry = RosterEntry {
         epoch: roster.epoch,
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_field_survives() {
+    fn every_field_round_trips() {
         let id = "0c5f0a52-3a4e-4b7e-9d55-6f1f3c1b2a01";
         let stored = serde_json::json!({
             "epoch": 5, "assignmentEpoch": 4, "assignor": "range",

@@ -2,7 +2,7 @@
 //! write changes few, so unchanged entries are copied from the previous bytes.
 
 use bytes::Bytes;
-use store_adapter::volume::sum::{SUM_LEN, add_sum};
+use store_adapter::volume::sum::{CHECKSUM_LEN, append_checksum};
 
 /// The bytes of a slot's file, including the checksum. Empty before the first edit.
 ///
@@ -33,10 +33,10 @@ impl SlotText {
     pub fn edit(&self, added: usize) -> SlotEdit<'_> {
         let before = &self.bytes[..self.fields];
         // Both braces, and the checksum.
-        let room = before.len() + added + 2 + SUM_LEN;
+        let capacity = before.len() + added + 2 + CHECKSUM_LEN;
         SlotEdit {
             before,
-            text: Vec::with_capacity(room),
+            text: Vec::with_capacity(capacity),
         }
     }
 }
@@ -73,7 +73,7 @@ impl SlotEdit<'_> {
             None => text.push(b'{'),
         }
         text.push(b'}');
-        add_sum(&mut text);
+        append_checksum(&mut text);
         SlotText {
             // Release the capacity that skipped fields left unused.
             bytes: text.into_boxed_slice().into(),
@@ -86,7 +86,7 @@ impl SlotEdit<'_> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use store_adapter::volume::sum::with_sum;
+    use store_adapter::volume::sum::with_checksum;
 
     use super::super::{TxnEntryFile, TxnSlotFile, encode};
     use super::*;
@@ -105,11 +105,11 @@ mod tests {
     fn file(ids: &[(&str, i64)]) -> Bytes {
         let ids = ids.iter().map(|(id, pid)| ((*id).to_owned(), entry(*pid)));
         let ids: BTreeMap<String, TxnEntryFile> = ids.collect();
-        with_sum(&encode(&TxnSlotFile { ids }).unwrap())
+        with_checksum(&encode(&TxnSlotFile { ids }).unwrap())
     }
 
     #[test]
-    fn a_file_follows_another() {
+    fn incremental_edits_match_full_serialization() {
         let none = SlotText::default();
         let empty = none.edit(0).finish();
         assert_eq!(*empty.bytes(), file(&[]));
@@ -136,8 +136,8 @@ mod tests {
         let mut edit = two.edit(0);
         edit.skip(b.len());
         edit.add(&field("b", 100));
-        let exchanged = [("b", 100), ("d\u{1}\"", 22)];
-        assert_eq!(*edit.finish().bytes(), file(&exchanged));
+        let replaced = [("b", 100), ("d\u{1}\"", 22)];
+        assert_eq!(*edit.finish().bytes(), file(&replaced));
         let mut edit = two.edit(0);
         edit.skip(b.len() + d.len());
         assert_eq!(*edit.finish().bytes(), file(&[]));

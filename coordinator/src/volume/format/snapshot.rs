@@ -162,7 +162,7 @@ impl Format for ProducerSnapshot {
     const LEN_MAX: u64 = SNAPSHOT_LEN_MAX;
 
     fn check(&self) -> Result<(), FormatError> {
-        check_head(self.version, self.log_end_offset, self.last_batch)?;
+        check_header(self.version, self.log_end_offset, self.last_batch)?;
         let end = self.log_end_offset.unwrap_or(i64::MAX);
         let mut seen = BTreeSet::new();
         for entry in &self.entries {
@@ -188,7 +188,7 @@ impl Format for TxnIndexSnapshot {
     const LEN_MAX: u64 = SNAPSHOT_LEN_MAX;
 
     fn check(&self) -> Result<(), FormatError> {
-        check_head(self.version, self.log_end_offset, self.last_batch)?;
+        check_header(self.version, self.log_end_offset, self.last_batch)?;
         let end = self.log_end_offset.unwrap_or(i64::MAX);
         for open in &self.open {
             if open.producer_id < 0 || !(0..end).contains(&open.first_offset) {
@@ -212,7 +212,11 @@ impl Format for TxnIndexSnapshot {
     }
 }
 
-fn check_head(version: u32, end: Option<i64>, last: Option<LastBatch>) -> Result<(), FormatError> {
+fn check_header(
+    version: u32,
+    end: Option<i64>,
+    last: Option<LastBatch>,
+) -> Result<(), FormatError> {
     if version != SNAPSHOT_VERSION {
         return Err(FormatError(format!(
             "unsupported snapshot version {version}; expected 1"
@@ -279,7 +283,7 @@ fn open_offsets(entries: &[ProducerEntry]) -> impl Iterator<Item = (i64, i64)> +
 
 /// The leader epoch and topic ID to record in a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Writer {
+pub struct SnapshotWriter {
     /// The partition's current leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The partition's topic.
@@ -288,7 +292,7 @@ pub struct Writer {
 
 impl ProducerSnapshot {
     /// The producers of an image.
-    pub fn of(image: &Image, writer: Writer) -> Self {
+    pub fn of(image: &Image, writer: SnapshotWriter) -> Self {
         Self {
             version: SNAPSHOT_VERSION,
             entries: image.entries.iter().map(write_entry).collect(),
@@ -302,7 +306,7 @@ impl ProducerSnapshot {
 
 impl TxnIndexSnapshot {
     /// The transactions of an image.
-    pub fn of(image: &Image, writer: Writer) -> Self {
+    pub fn of(image: &Image, writer: SnapshotWriter) -> Self {
         let mut open: Vec<OpenEntry> = image
             .entries
             .iter()
@@ -394,12 +398,12 @@ pub fn restore(
         return Ok(None);
     }
     if index_end == end {
-        let of_producers: BTreeMap<i64, i64> = open_offsets(&producers.entries).collect();
-        let of_index = index
+        let open_in_producers: BTreeMap<i64, i64> = open_offsets(&producers.entries).collect();
+        let open_in_index = index
             .open
             .iter()
             .map(|open| (open.first_offset, open.producer_id));
-        if of_index.collect::<BTreeMap<_, _>>() != of_producers {
+        if open_in_index.collect::<BTreeMap<_, _>>() != open_in_producers {
             return Err(FormatError(
                 "the producer and transaction snapshots disagree on open transactions".to_owned(),
             ));

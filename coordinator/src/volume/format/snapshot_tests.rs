@@ -1,4 +1,4 @@
-use super::super::tests::golden;
+use super::super::tests::assert_golden;
 use super::super::{decode, encode};
 use super::*;
 
@@ -83,13 +83,13 @@ fn index(json: &str) -> TxnIndexSnapshot {
 }
 
 #[test]
-fn samples_and_the_state_they_stand_for() {
-    let writer = Writer {
+fn golden_samples_round_trip_through_producer_state() {
+    let writer = SnapshotWriter {
         leader_epoch: LeaderEpoch(6),
         topic_id: TOPIC,
     };
-    golden(STATE, &ProducerSnapshot::of(&image(), writer));
-    golden(INDEX, &TxnIndexSnapshot::of(&image(), writer));
+    assert_golden(STATE, &ProducerSnapshot::of(&image(), writer));
+    assert_golden(INDEX, &TxnIndexSnapshot::of(&image(), writer));
     let restored = restore(&state(STATE), &index(INDEX), TOPIC)
         .unwrap()
         .unwrap();
@@ -98,8 +98,8 @@ fn samples_and_the_state_they_stand_for() {
 }
 
 #[test]
-fn an_empty_log_has_a_snapshot_too() {
-    let writer = Writer {
+fn snapshot_of_empty_log_is_restored() {
+    let writer = SnapshotWriter {
         leader_epoch: LeaderEpoch(0),
         topic_id: TOPIC,
     };
@@ -115,7 +115,7 @@ fn an_empty_log_has_a_snapshot_too() {
 }
 
 #[test]
-fn older_and_later_fields_are_tolerated_but_cannot_prove_anything() {
+fn snapshot_without_end_offset_parses_but_is_not_used() {
     let old = r#"{"version":1,"entries":[{"producer_id":7,"epoch":1,
         "recent":[{"first_seq":2147483647,"last_seq":1,"base_offset":4,"x":1}],"y":2}],"z":3}"#;
     let old = state(old);
@@ -127,7 +127,7 @@ fn older_and_later_fields_are_tolerated_but_cannot_prove_anything() {
 }
 
 #[test]
-fn a_pair_that_does_not_fit_is_not_used() {
+fn snapshots_are_restored_only_if_they_match_each_other() {
     assert_eq!(restore(&state(STATE), &index(INDEX), Uuid::nil()), Ok(None));
     let behind = INDEX.replace(r#""log_end_offset":100"#, r#""log_end_offset":99"#);
     assert_eq!(restore(&state(STATE), &index(&behind), TOPIC), Ok(None));
@@ -157,7 +157,7 @@ fn a_pair_that_does_not_fit_is_not_used() {
 }
 
 #[test]
-fn contradictions_are_damage() {
+fn inconsistent_content_is_corruption() {
     let change = |from: &str, to: &str| {
         assert!(STATE.contains(from), "{from}");
         STATE.replace(from, to)
@@ -202,7 +202,7 @@ fn contradictions_are_damage() {
 }
 
 #[test]
-fn garbage_is_an_error_and_never_a_panic() {
+fn malformed_input_is_rejected_without_panic() {
     let deep = "[".repeat(100_000);
     let huge = STATE.replace("2147483647", "99999999999999999999");
     let cut = &STATE[..STATE.len() - 1];

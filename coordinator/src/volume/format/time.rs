@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_instants() {
+    fn formats_and_clamps_timestamps() {
         for (ms, text) in [
             (0, "1970-01-01T00:00:00.000Z"),
             (951_782_400_000, "2000-02-29T00:00:00.000Z"),

@@ -27,7 +27,7 @@ impl Format for TopicTombstone {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{golden, keeps_unknown};
+    use super::super::tests::{assert_golden, assert_keeps_unknown};
     use super::*;
 
     const SAMPLE: &str = concat!(
@@ -36,14 +36,14 @@ mod tests {
     );
 
     #[test]
-    fn sample() {
+    fn golden_sample_round_trips() {
         let value = TopicTombstone {
             topic_id: Uuid::from_u128(0x1234_5678_9abc_4def_8123_4567_89ab_cdef),
             name: "orders".into(),
             deleted_ms: 1_790_000_000_000,
             extra: Extra::new(),
         };
-        golden(SAMPLE, &value);
-        keeps_unknown::<TopicTombstone>(SAMPLE);
+        assert_golden(SAMPLE, &value);
+        assert_keeps_unknown::<TopicTombstone>(SAMPLE);
     }
 }

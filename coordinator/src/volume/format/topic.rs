@@ -64,7 +64,7 @@ impl Format for TopicIdFile {
 }
 
 /// Configs that have a different key in the file: (Kafka's name, file key, stored as a number).
-const OWN_KEYS: [(&str, &str, bool); 6] = [
+const RENAMED_KEYS: [(&str, &str, bool); 6] = [
     ("retention.ms", "retentionMs", true),
     ("retention.bytes", "retentionBytes", true),
     ("segment.bytes", "segmentBytes", true),
@@ -73,7 +73,7 @@ const OWN_KEYS: [(&str, &str, bool); 6] = [
     ("delete.retention.ms", "deleteRetentionMs", true),
 ];
 
-/// A topic's configs. Those in `OWN_KEYS` use the file's key, and all others use Kafka's name.
+/// A topic's configs. Those in `RENAMED_KEYS` use the file's key, and all others use Kafka's name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TopicConfigFile(pub Extra);
@@ -82,9 +82,11 @@ impl TopicConfigFile {
     /// The file for configs under their Kafka names.
     pub fn from_configs(configs: &BTreeMap<String, String>) -> Self {
         let entry = |(name, text): (&String, &String)| {
-            let own = OWN_KEYS.iter().find(|(kafka, ..)| kafka == name);
-            let key = own.map_or(name.as_str(), |(_, file, _)| file).to_owned();
-            let number = match own {
+            let renamed = RENAMED_KEYS.iter().find(|(kafka, ..)| kafka == name);
+            let key = renamed
+                .map_or(name.as_str(), |(_, file, _)| file)
+                .to_owned();
+            let number = match renamed {
                 Some((_, _, true)) => text.parse::<i64>().ok(),
                 _ => None,
             };
@@ -99,8 +101,8 @@ impl TopicConfigFile {
     /// The configs under their Kafka names. Values that are not scalars are omitted.
     pub fn configs(&self) -> BTreeMap<String, String> {
         let entry = |(key, value): (&String, &Value)| {
-            let own = OWN_KEYS.iter().find(|(_, file, _)| file == key);
-            let name = own.map_or(key.as_str(), |(kafka, ..)| kafka).to_owned();
+            let renamed = RENAMED_KEYS.iter().find(|(_, file, _)| file == key);
+            let name = renamed.map_or(key.as_str(), |(kafka, ..)| kafka).to_owned();
             let text = match value {
                 Value::String(text) => text.clone(),
                 Value::Number(number) => number.to_string(),
@@ -120,19 +122,19 @@ impl Format for TopicConfigFile {
 #[cfg(test)]
 mod tests {
     use super::super::decode;
-    use super::super::tests::{golden, keeps_unknown};
+    use super::super::tests::{assert_golden, assert_keeps_unknown};
     use super::*;
 
     const ID: &str = concat!(
         r#"{"topicId":"12345678-9abc-4def-8123-456789abcdef","name":"orders","#,
         r#""partitions":2,"shards":[0,0]}"#
     );
-    const GONE: &str = r#"{"topicId":"12345678-9abc-4def-8123-456789abcdef","deleted":true}"#;
+    const DELETED: &str = r#"{"topicId":"12345678-9abc-4def-8123-456789abcdef","deleted":true}"#;
     const CONFIG: &str =
         r#"{"cleanupPolicy":"delete","max.message.bytes":"1048588","retentionMs":604800000}"#;
 
     #[test]
-    fn samples() {
+    fn golden_samples_round_trip() {
         let topic_id = Uuid::from_u128(0x1234_5678_9abc_4def_8123_4567_89ab_cdef);
         let value = TopicIdFile {
             topic_id,
@@ -142,9 +144,9 @@ mod tests {
             deleted: false,
             extra: Extra::new(),
         };
-        golden(ID, &value);
-        keeps_unknown::<TopicIdFile>(ID);
-        golden(GONE, &TopicIdFile::tombstone(topic_id));
+        assert_golden(ID, &value);
+        assert_keeps_unknown::<TopicIdFile>(ID);
+        assert_golden(DELETED, &TopicIdFile::tombstone(topic_id));
         let configs: BTreeMap<String, String> = [
             ("cleanup.policy", "delete"),
             ("max.message.bytes", "1048588"),
@@ -152,20 +154,20 @@ mod tests {
         ]
         .map(|(k, v)| (k.to_owned(), v.to_owned()))
         .into();
-        golden(CONFIG, &TopicConfigFile::from_configs(&configs));
+        assert_golden(CONFIG, &TopicConfigFile::from_configs(&configs));
         let read: TopicConfigFile = decode(CONFIG.as_bytes()).unwrap();
         assert_eq!(read.configs(), configs);
     }
 
     #[test]
-    fn an_older_volume_has_only_the_id() {
+    fn file_with_only_topic_id_is_accepted() {
         let read: TopicIdFile =
             decode(br#"{"topicId":"12345678-9abc-4def-8123-456789abcdef"}"#).unwrap();
         assert_eq!((read.partitions, read.shards), (None, None));
     }
 
     #[test]
-    fn partitions_and_shards_agree() {
+    fn partition_count_must_be_positive_and_match_shards() {
         let bad = ID.replace("[0,0]", "[0]");
         assert!(decode::<TopicIdFile>(bad.as_bytes()).is_err());
         let none = ID.replace("\"partitions\":2", "\"partitions\":0");
@@ -173,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_no_number_is_kept_as_text() {
+    fn non_numeric_value_is_stored_as_text() {
         let configs = [("retention.ms".to_owned(), "soon".to_owned())].into();
         let file = TopicConfigFile::from_configs(&configs);
         assert_eq!(file.configs(), configs);

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::txn_slot::{ClientEntry, TopicPartitionsEntry, list, state_name};
+use super::txn_slot::{ClientEntry, TopicPartitionsEntry, partitions_to_file, state_name};
 use super::{Extra, FormatError};
 use crate::machine::txn::{Transition, TxnState};
 
@@ -48,19 +48,19 @@ pub struct HistoryLine {
 
 impl HistoryLine {
     /// The line of a transition.
-    pub fn of(transactional_id: &str, at: &Transition) -> Self {
+    pub fn of(transactional_id: &str, transition: &Transition) -> Self {
         Self {
-            ts: at.at_ms,
+            ts: transition.at_ms,
             transactional_id: transactional_id.to_owned(),
-            pid: at.pid.0,
-            epoch: at.epoch.0,
-            txn_seq: at.txn_seq,
-            from: at.from,
-            to: at.to,
-            cause: at.cause.name().to_owned(),
-            client: at.client.as_ref().map(ClientEntry::of),
-            partitions: list(&at.partitions),
-            groups: at.groups.iter().map(ToString::to_string).collect(),
+            pid: transition.pid.0,
+            epoch: transition.epoch.0,
+            txn_seq: transition.txn_seq,
+            from: transition.from,
+            to: transition.to,
+            cause: transition.cause.name().to_owned(),
+            client: transition.client.as_ref().map(ClientEntry::of),
+            partitions: partitions_to_file(&transition.partitions),
+            groups: transition.groups.iter().map(ToString::to_string).collect(),
             extra: Extra::new(),
         }
     }
@@ -104,7 +104,7 @@ mod tests {
     );
 
     #[test]
-    fn lines_read_back_and_torn_ones_are_gaps() {
+    fn lines_round_trip_and_torn_lines_are_counted() {
         let text = format!("{SAMPLE}\n{SAMPLE}\n{}", &SAMPLE[..40]);
         let (lines, gaps) = HistoryLine::read(text.as_bytes());
         assert_eq!((lines.len(), gaps), (2, 1));

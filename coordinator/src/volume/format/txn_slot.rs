@@ -11,8 +11,8 @@ use uuid::Uuid;
 
 use super::{Extra, Format, FormatError, broker_name};
 use crate::machine::txn::{
-    Client, Groups, Owed, OwedEntry, TIMEOUT_DEFAULT_MS, TopicIds, TopicPartitions, TxnEntry,
-    TxnState,
+    Client, Groups, PendingDecision, PendingWork, TIMEOUT_DEFAULT_MS, TopicIds, TopicPartitions,
+    TxnEntry, TxnState,
 };
 
 /// Initial buffer size for one serialized entry, in bytes. Most entries are shorter.
@@ -52,7 +52,7 @@ pub struct ClientEntry {
 /// The markers and offset decisions that one broker has not acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct OwedBrokerEntry {
+pub struct PendingBrokerEntry {
     /// The broker.
     #[serde(with = "broker_name")]
     pub broker: BrokerId,
@@ -69,7 +69,7 @@ pub struct OwedBrokerEntry {
 /// The pending markers and offset decisions of one decided transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct OwedFile {
+pub struct PendingDecisionEntry {
     /// The transaction number.
     pub txn_seq: u64,
     /// The epoch of its markers.
@@ -83,7 +83,7 @@ pub struct OwedFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record_epoch: Option<i16>,
     /// The pending work of each broker.
-    pub entries: Vec<OwedBrokerEntry>,
+    pub entries: Vec<PendingBrokerEntry>,
 }
 
 /// One transactional id.
@@ -135,7 +135,7 @@ pub struct TxnEntryFile {
     pub next_pid: Option<i64>,
     /// Markers and offset decisions that other brokers have not acknowledged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub owed: Vec<OwedFile>,
+    pub owed: Vec<PendingDecisionEntry>,
     /// In a prepare state, the epoch of the records if it differs from the marker epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record_epoch: Option<i16>,
@@ -186,7 +186,7 @@ impl Format for TxnSlotFile {
 
     fn check(&self) -> Result<(), FormatError> {
         for (id, entry) in &self.ids {
-            if let Some(why) = entry.contradiction() {
+            if let Some(why) = entry.inconsistency() {
                 return Err(FormatError(format!("transactional id {id:?}: {why}")));
             }
         }
@@ -200,7 +200,7 @@ impl TxnEntryFile {
     /// # Errors
     /// If the entry is inconsistent, so that a reader would treat the file as corrupt.
     pub fn field(&self, id: &str) -> Result<Vec<u8>, FormatError> {
-        if let Some(why) = self.contradiction() {
+        if let Some(why) = self.inconsistency() {
             return Err(FormatError(why));
         }
         let mut field = Vec::with_capacity(FIELD_BYTES);
@@ -214,7 +214,7 @@ impl TxnEntryFile {
         Ok(field)
     }
 
-    fn contradiction(&self) -> Option<String> {
+    fn inconsistency(&self) -> Option<String> {
         if self.pid < 0 || self.epoch < 0 {
             return Some(format!(
                 "producer id {} or epoch {} is negative",
@@ -249,14 +249,21 @@ impl TxnEntryFile {
                 self.state.name()
             ));
         }
-        for owed in &self.owed {
-            if owed.txn_seq > self.txn_seq || owed.marker_epoch < 0 || owed.entries.is_empty() {
+        for pending in &self.owed {
+            if pending.txn_seq > self.txn_seq
+                || pending.marker_epoch < 0
+                || pending.entries.is_empty()
+            {
                 return Some(format!(
                     "the pending markers of transaction {} are invalid",
-                    owed.txn_seq
+                    pending.txn_seq
                 ));
             }
-            if owed.entries.iter().any(|entry| negative(&entry.partitions)) {
+            if pending
+                .entries
+                .iter()
+                .any(|entry| negative(&entry.partitions))
+            {
                 return Some("a pending marker has a negative partition number".to_owned());
             }
         }
@@ -268,7 +275,7 @@ impl TxnEntryFile {
         Self {
             pid: entry.pid.0,
             epoch: entry.epoch.0,
-            partitions: list(&entry.partitions),
+            partitions: partitions_to_file(&entry.partitions),
             ongoing_since_ms: entry.start_ms,
             transaction_timeout_ms: Some(entry.timeout_ms),
             state: entry.state,
@@ -284,10 +291,10 @@ impl TxnEntryFile {
             owed: entry
                 .owed
                 .iter()
-                .map(|owed| OwedFile::of(owed, entry.pid))
+                .map(|pending| PendingDecisionEntry::of(pending, entry.pid))
                 .collect(),
             record_epoch: entry.record_epoch.map(|epoch| epoch.0),
-            topic_ids: ids(&entry.topic_ids),
+            topic_ids: topic_ids_to_file(&entry.topic_ids),
             extra: extra.clone(),
         }
     }
@@ -305,9 +312,9 @@ impl TxnEntryFile {
             prev_pid: self.prev_pid.map(ProducerId),
             next_pid: self.next_pid.map(ProducerId),
             state: self.state,
-            partitions: sets(self.partitions),
-            topic_ids: names(self.topic_ids),
-            groups: group_set(self.groups),
+            partitions: partitions_from_file(self.partitions),
+            topic_ids: topic_ids_from_file(self.topic_ids),
+            groups: groups_from_file(self.groups),
             start_ms: self.ongoing_since_ms,
             timeout_ms: timeout.unwrap_or(TIMEOUT_DEFAULT_MS),
             txn_seq: self.txn_seq,
@@ -318,7 +325,7 @@ impl TxnEntryFile {
             owed: self
                 .owed
                 .into_iter()
-                .map(|owed| owed.into_owed(pid))
+                .map(|pending| pending.into_pending(pid))
                 .collect(),
         };
         (entry, self.extra)
@@ -345,34 +352,38 @@ impl From<ClientEntry> for Client {
     }
 }
 
-impl OwedFile {
-    fn of(owed: &Owed, pid: ProducerId) -> Self {
-        let entries = owed.entries.iter().map(|(broker, entry)| OwedBrokerEntry {
-            broker: *broker,
-            partitions: list(&entry.partitions),
-            groups: entry.groups.iter().map(ToString::to_string).collect(),
-            topic_ids: ids(&entry.topic_ids),
-        });
+impl PendingDecisionEntry {
+    fn of(pending: &PendingDecision, pid: ProducerId) -> Self {
+        let entries = pending
+            .entries
+            .iter()
+            .map(|(broker, entry)| PendingBrokerEntry {
+                broker: *broker,
+                partitions: partitions_to_file(&entry.partitions),
+                groups: entry.groups.iter().map(ToString::to_string).collect(),
+                topic_ids: topic_ids_to_file(&entry.topic_ids),
+            });
         Self {
-            txn_seq: owed.txn_seq,
-            marker_epoch: owed.marker_epoch.0,
-            commit: owed.commit,
-            producer_id: (owed.producer_id != pid).then_some(owed.producer_id.0),
-            record_epoch: (owed.record_epoch != owed.marker_epoch).then_some(owed.record_epoch.0),
+            txn_seq: pending.txn_seq,
+            marker_epoch: pending.marker_epoch.0,
+            commit: pending.commit,
+            producer_id: (pending.producer_id != pid).then_some(pending.producer_id.0),
+            record_epoch: (pending.record_epoch != pending.marker_epoch)
+                .then_some(pending.record_epoch.0),
             entries: entries.collect(),
         }
     }
 
-    fn into_owed(self, pid: ProducerId) -> Owed {
+    fn into_pending(self, pid: ProducerId) -> PendingDecision {
         let entries = self.entries.into_iter().map(|entry| {
-            let owed = OwedEntry {
-                partitions: sets(entry.partitions),
-                topic_ids: names(entry.topic_ids),
-                groups: group_set(entry.groups),
+            let pending = PendingWork {
+                partitions: partitions_from_file(entry.partitions),
+                topic_ids: topic_ids_from_file(entry.topic_ids),
+                groups: groups_from_file(entry.groups),
             };
-            (entry.broker, owed)
+            (entry.broker, pending)
         });
-        Owed {
+        PendingDecision {
             txn_seq: self.txn_seq,
             producer_id: self.producer_id.map_or(pid, ProducerId),
             record_epoch: ProducerEpoch(self.record_epoch.unwrap_or(self.marker_epoch)),
@@ -384,7 +395,7 @@ impl OwedFile {
 }
 
 /// Converts partitions to their file representation.
-pub(super) fn list(partitions: &TopicPartitions) -> Vec<TopicPartitionsEntry> {
+pub(super) fn partitions_to_file(partitions: &TopicPartitions) -> Vec<TopicPartitionsEntry> {
     let topics = partitions.iter();
     topics
         .map(|(topic, partitions)| TopicPartitionsEntry {
@@ -395,7 +406,7 @@ pub(super) fn list(partitions: &TopicPartitions) -> Vec<TopicPartitionsEntry> {
 }
 
 /// Converts partitions to the state machine's representation, merging duplicates.
-pub(super) fn sets(list: Vec<TopicPartitionsEntry>) -> TopicPartitions {
+pub(super) fn partitions_from_file(list: Vec<TopicPartitionsEntry>) -> TopicPartitions {
     let mut sets = TopicPartitions::new();
     for entry in list {
         let known: &mut BTreeSet<i32> = sets.entry(Arc::from(entry.topic)).or_default();
@@ -404,20 +415,20 @@ pub(super) fn sets(list: Vec<TopicPartitionsEntry>) -> TopicPartitions {
     sets
 }
 
-pub(super) fn ids(known: &TopicIds) -> BTreeMap<String, Uuid> {
+pub(super) fn topic_ids_to_file(known: &TopicIds) -> BTreeMap<String, Uuid> {
     known
         .iter()
         .map(|(topic, id)| (topic.to_string(), *id))
         .collect()
 }
 
-pub(super) fn names(ids: BTreeMap<String, Uuid>) -> TopicIds {
+pub(super) fn topic_ids_from_file(ids: BTreeMap<String, Uuid>) -> TopicIds {
     ids.into_iter()
         .map(|(topic, id)| (topic.into(), id))
         .collect()
 }
 
-pub(super) fn group_set(groups: Vec<String>) -> Groups {
+pub(super) fn groups_from_file(groups: Vec<String>) -> Groups {
     groups.into_iter().map(Arc::from).collect()
 }
 

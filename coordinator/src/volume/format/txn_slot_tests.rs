@@ -1,8 +1,8 @@
 //! Tests of transaction slot files: round trips, older files and corruption.
 
-use store_adapter::volume::sum::with_sum;
+use store_adapter::volume::sum::with_checksum;
 
-use super::super::tests::golden;
+use super::super::tests::assert_golden;
 use super::super::{SlotText, decode, encode};
 use super::*;
 
@@ -17,7 +17,7 @@ fn entry() -> TxnEntry {
     let topic: Arc<str> = "out".into();
     let id = Uuid::from_u128(0x1234_5678_9abc_4def_8123_4567_89ab_cdef);
     let partitions = TopicPartitions::from([(topic.clone(), BTreeSet::from([0, 2]))]);
-    let owed = OwedEntry {
+    let pending = PendingWork {
         partitions: partitions.clone(),
         topic_ids: TopicIds::from([(topic.clone(), id)]),
         groups: Groups::from(["g1".into()]),
@@ -36,13 +36,13 @@ fn entry() -> TxnEntry {
         }),
         coordinator_epoch: Some(2),
         txn_version: 2,
-        owed: vec![Owed {
+        owed: vec![PendingDecision {
             txn_seq: 3,
             producer_id: ProducerId(7),
             record_epoch: ProducerEpoch(32_766),
             marker_epoch: ProducerEpoch(32_767),
             commit: true,
-            entries: BTreeMap::from([(BrokerId(2), owed)]),
+            entries: BTreeMap::from([(BrokerId(2), pending)]),
         }],
         ..TxnEntry::new(ProducerId(8), 60_000, 1_790_000_000_000)
     }
@@ -56,7 +56,7 @@ fn file(entry: &TxnEntry) -> TxnSlotFile {
 }
 
 #[test]
-fn a_file_of_an_older_volume_reads_and_rewrites() {
+fn older_file_round_trips_and_gets_defaults() {
     let read: TxnSlotFile = decode(OLD.as_bytes()).unwrap();
     assert_eq!(encode(&read).unwrap(), OLD.as_bytes());
     let (entry, extra) = read.ids["orders-1"].clone().into_entry(5);
@@ -82,7 +82,7 @@ fn a_file_of_an_older_volume_reads_and_rewrites() {
 }
 
 #[test]
-fn an_entry_goes_to_its_file_and_back() {
+fn entry_round_trips_through_slot_file() {
     let prepared = TxnEntry {
         state: TxnState::PrepareAbort,
         epoch: ProducerEpoch(32_767),
@@ -104,9 +104,9 @@ fn an_entry_goes_to_its_file_and_back() {
         for (id, one) in &file.ids {
             edit.add(&one.field(id).unwrap());
         }
-        assert_eq!(*edit.finish().bytes(), with_sum(&bytes));
+        assert_eq!(*edit.finish().bytes(), with_checksum(&bytes));
     }
-    golden("{}", &TxnSlotFile::default());
+    assert_golden("{}", &TxnSlotFile::default());
 }
 
 #[test]
@@ -120,15 +120,16 @@ fn unknown_fields_of_an_entry_are_kept() {
 }
 
 #[test]
-fn contradictions_are_damage() {
-    let owed = |of: &str| {
+fn inconsistent_content_is_corruption() {
+    let pending = |of: &str| {
         format!(
             "{{\"pid\":1,\"epoch\":0{of},\"owed\":[{{\"txnSeq\":1,\"markerEpoch\":0,\
              \"commit\":true,\"entries\":[{{\"broker\":\"kaas-1\",\"partitions\":[]}}]}}]}}"
         )
     };
     assert!(
-        decode::<TxnSlotFile>(format!(r#"{{"x":{}}}"#, owed(r#","txnSeq":1"#)).as_bytes()).is_ok()
+        decode::<TxnSlotFile>(format!(r#"{{"x":{}}}"#, pending(r#","txnSeq":1"#)).as_bytes())
+            .is_ok()
     );
     let bad = [
         r#"{"pid":-1,"epoch":0}"#.to_owned(),
@@ -139,8 +140,8 @@ fn contradictions_are_damage() {
         r#"{"pid":1,"epoch":0,"prevPid":1}"#.to_owned(),
         r#"{"pid":1,"epoch":0,"state":"Ongoing","recordEpoch":2}"#.to_owned(),
         r#"{"pid":1,"epoch":0,"partitions":[{"topic":"a","partitions":[-1]}]}"#.to_owned(),
-        owed(""),
-        owed(r#","txnSeq":1,"state":"Ongoing""#),
+        pending(""),
+        pending(r#","txnSeq":1,"state":"Ongoing""#),
     ];
     for entry in bad {
         let text = format!(r#"{{"x":{entry}}}"#);

@@ -42,12 +42,12 @@ impl ClusterViews for Cluster {
         &self,
         broker: i32,
         query: String,
-        patience: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<String, String>> {
         Box::pin(async move {
             let link = self.broker.cluster_link().ok_or("it has not joined yet")?;
             match link
-                .call(BrokerId(broker), &Request::Admin(query), patience)
+                .call(BrokerId(broker), &Request::Admin(query), timeout)
                 .await
             {
                 Ok(Response::Admin(response)) => Ok(response),

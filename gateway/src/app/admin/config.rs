@@ -6,7 +6,7 @@ use admin_api::views::ConfigEntry;
 
 use crate::config::keys::{self, Effect, kafka};
 use crate::config::topic_config::keys::ConfigType;
-use crate::config::{Settings, Unuse};
+use crate::config::{Settings, UnusedReason};
 
 /// Every key that has an effect, and the names of Kafka's keys that are set but ignored. Unknown
 /// keys are left out, because a stray line of a secret can end up as a key's name.
@@ -33,7 +33,7 @@ pub(super) fn entries(settings: &Settings, dynamic: &BTreeMap<String, String>) -
     let mut entries: Vec<_> = used.collect();
     for unused in settings.unused() {
         let is_listed = entries.iter().any(|entry| entry.key == unused.name);
-        if let (Unuse::Ignored(why), false) = (unused.why, is_listed) {
+        if let (UnusedReason::Ignored(why), false) = (unused.why, is_listed) {
             let mut entry = ConfigEntry::default();
             entry.key.clone_from(&unused.name);
             entry.origin = unused.origin.to_string();

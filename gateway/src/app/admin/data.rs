@@ -35,7 +35,7 @@ impl Data {
     }
 }
 
-fn hosted(broker: &Broker, topic: &str) -> Result<Arc<HostedTopic>, NoPartition> {
+fn hosted_topic(broker: &Broker, topic: &str) -> Result<Arc<HostedTopic>, NoPartition> {
     if !broker.valid_topic_name(topic) {
         return Err(NoPartition::UnknownTopic);
     }
@@ -47,12 +47,12 @@ fn hosted(broker: &Broker, topic: &str) -> Result<Arc<HostedTopic>, NoPartition>
 }
 
 /// A partition that this broker leads.
-pub(super) fn found(
+pub(super) fn led_partition(
     broker: &Broker,
     topic: &str,
     partition: i32,
 ) -> Result<Arc<Partition>, NoPartition> {
-    let partition = hosted(broker, topic)?.partition(partition);
+    let partition = hosted_topic(broker, topic)?.partition(partition);
     let partition = partition.ok_or(NoPartition::UnknownPartition)?;
     partition.map_err(|error| NoPartition::Unavailable(error.to_string()))
 }
@@ -74,11 +74,11 @@ impl DataViews for Data {
     }
 
     fn topic(&self, name: &str) -> Result<Topic, NoPartition> {
-        hosted(&self.broker, name).map(|it| topic_of(&it))
+        hosted_topic(&self.broker, name).map(|it| topic_of(&it))
     }
 
     fn led(&self, topic: &str) -> Vec<LedPartition> {
-        let Ok(topic) = hosted(&self.broker, topic) else {
+        let Ok(topic) = hosted_topic(&self.broker, topic) else {
             return Vec::new();
         };
         let numbers = (0..).map_while(|number| Some((number, topic.partition(number)?)));
@@ -100,7 +100,7 @@ impl DataViews for Data {
     }
 
     fn trace(&self, at: (&str, i32), pid: i64, txn_seq: u64, is_active: bool) -> Option<Trace> {
-        let partition = found(&self.broker, at.0, at.1).ok()?;
+        let partition = led_partition(&self.broker, at.0, at.1).ok()?;
         partition.trace(ProducerId(pid), txn_seq, is_active)
     }
 
@@ -110,7 +110,7 @@ impl DataViews for Data {
         offsets: std::ops::Range<i64>,
         limit: usize,
     ) -> BoxFuture<'_, Result<(Vec<Record>, i64), Problem>> {
-        let partition = found(&self.broker, at.0, at.1);
+        let partition = led_partition(&self.broker, at.0, at.1);
         Box::pin(async move { records::read(&*partition?, offsets, limit).await })
     }
 
@@ -120,7 +120,7 @@ impl DataViews for Data {
         pid: i64,
         seen: ProducerEntry,
     ) -> BoxFuture<'_, Result<(), Problem>> {
-        let partition = found(&self.broker, at.0, at.1);
+        let partition = led_partition(&self.broker, at.0, at.1);
         Box::pin(async move {
             let ticket = partition?.abort_unchanged(ProducerId(pid), &seen);
             let ticket = ticket.ok_or_else(|| {

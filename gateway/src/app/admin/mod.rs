@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::gateway::StartError;
 use crate::broker::link::Link;
-use crate::broker::{Broker, Condition};
+use crate::broker::{Broker, StorageHealth};
 use crate::config::Config;
 use crate::config::admin::needs_token;
 use crate::config::security::SecurityConfig;
@@ -35,9 +35,9 @@ use crate::security::Security;
 
 pub(crate) use transactions::Transactions;
 
-const BEAT_INTERVAL: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The workers count as stuck after this long without a heartbeat.
-const BEAT_LATE: Duration = Duration::from_secs(5);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The components that the health checks inspect.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ pub(crate) struct HealthParts {
 pub(crate) struct Health {
     parts: HealthParts,
     /// Milliseconds of the monotonic clock at which a worker last ran.
-    beat_ms: AtomicU64,
+    heartbeat_ms: AtomicU64,
     draining: AtomicBool,
 }
 
@@ -64,10 +64,10 @@ impl Health {
     pub(crate) fn new(parts: HealthParts) -> Arc<Self> {
         let health = Arc::new(Self {
             parts,
-            beat_ms: AtomicU64::new(0),
+            heartbeat_ms: AtomicU64::new(0),
             draining: AtomicBool::new(false),
         });
-        health.beat();
+        health.record_heartbeat();
         health
     }
 
@@ -80,23 +80,23 @@ impl Health {
         u64::try_from(self.parts.env.clock.monotonic().as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn beat(&self) {
-        self.beat_ms.store(self.now_ms(), Ordering::Relaxed);
+    fn record_heartbeat(&self) {
+        self.heartbeat_ms.store(self.now_ms(), Ordering::Relaxed);
     }
 
     /// Runs a heartbeat task on the workers until `stop`.
-    pub(crate) fn start_beating(self: &Arc<Self>, stop: CancellationToken) {
-        let beats = Box::pin(Arc::clone(self).beat_until(stop));
+    pub(crate) fn start_heartbeat(self: &Arc<Self>, stop: CancellationToken) {
+        let beats = Box::pin(Arc::clone(self).heartbeat_until(stop));
         drop(self.parts.env.runtime.spawn("beat", beats));
     }
 
-    async fn beat_until(self: Arc<Self>, stop: CancellationToken) {
+    async fn heartbeat_until(self: Arc<Self>, stop: CancellationToken) {
         loop {
-            self.beat();
+            self.record_heartbeat();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = self.parts.env.clock.sleep(BEAT_INTERVAL) => {}
+                () = self.parts.env.clock.sleep(HEARTBEAT_INTERVAL) => {}
             }
         }
     }
@@ -104,8 +104,8 @@ impl Health {
     fn workers(&self) -> Result<(), String> {
         let silent = self
             .now_ms()
-            .saturating_sub(self.beat_ms.load(Ordering::Relaxed));
-        if u128::from(silent) > BEAT_LATE.as_millis() {
+            .saturating_sub(self.heartbeat_ms.load(Ordering::Relaxed));
+        if u128::from(silent) > HEARTBEAT_TIMEOUT.as_millis() {
             return Err(format!("no worker thread has responded for {silent} ms"));
         }
         Ok(())
@@ -128,14 +128,14 @@ impl Health {
 }
 
 /// Checks shards and partitions: degraded if any is offline, not ready if all shards are.
-fn serving(condition: &Condition) -> [Check; 2] {
+fn storage_checks(condition: &StorageHealth) -> [Check; 2] {
     let shards = match condition.closed.first() {
         Some(first) if condition.closed.len() == condition.shards => {
             Check::new("shards", Err(format!("all shards are offline; {first}")))
         }
         first => Check::degraded("shards", first.map(|_| condition.closed.join("; "))),
     };
-    let Condition {
+    let StorageHealth {
         partitions,
         offline,
         example,
@@ -144,7 +144,7 @@ fn serving(condition: &Condition) -> [Check; 2] {
         ..
     } = condition;
     let example = example.as_ref();
-    let away = example.map(|example| {
+    let offline_reason = example.map(|example| {
         format!("{offline} of {partitions} partitions are offline; for example, {example}")
     });
     let lost = cut_example.as_ref().map(|example| {
@@ -153,7 +153,7 @@ fn serving(condition: &Condition) -> [Check; 2] {
              for example, {example}"
         )
     });
-    let why: Vec<String> = away.into_iter().chain(lost).collect();
+    let why: Vec<String> = offline_reason.into_iter().chain(lost).collect();
     let why = (!why.is_empty()).then(|| why.join("; "));
     [shards, Check::degraded("partitions", why)]
 }
@@ -178,15 +178,15 @@ fn loading(txns: usize, groups: usize) -> Option<String> {
 }
 
 /// The message for coordinators whose writes are failing.
-fn unwritten() -> String {
+fn write_failure_message() -> String {
     "disk writes are failing; offset commits and transactions get retriable errors".to_owned()
 }
 
 impl Health {
     /// The paths of corrupt files.
-    fn damaged(&self) -> BTreeSet<String> {
-        let volume = self.parts.node.damage().into_iter();
-        let paths = volume.map(|damage| damage.path);
+    fn corrupt_files(&self) -> BTreeSet<String> {
+        let volume = self.parts.node.corrupt_files().into_iter();
+        let paths = volume.map(|corruption| corruption.path);
         let paths = paths.chain(self.parts.journal.damaged_files());
         paths.collect()
     }
@@ -200,13 +200,13 @@ impl Views for Health {
     fn checks(&self) -> Vec<Check> {
         let full = self.parts.space.is_full();
         let full = full.then(|| "the disk is full; writes fail until space is freed".to_owned());
-        let refused = self.parts.node.refused();
-        let damaged = self.damaged();
-        let count = damaged.len();
-        let damaged = damaged.first();
-        let damaged = damaged.map(|first| format!("{count} corrupt, including {first}"));
+        let write_error = self.parts.node.write_failure();
+        let corrupt = self.corrupt_files();
+        let count = corrupt.len();
+        let corrupt = corrupt.first();
+        let corrupt = corrupt.map(|first| format!("{count} corrupt, including {first}"));
         let condition = self.parts.broker.condition();
-        let [shards, partitions] = serving(&condition);
+        let [shards, partitions] = storage_checks(&condition);
         let (txns, groups) = (self.parts.broker.txns(), self.parts.broker.offsets());
         let coordinators = loading(txns.slots_loading(), groups.slots_loading())
             .or_else(|| {
@@ -214,8 +214,9 @@ impl Views for Health {
                     .is_loading()
                     .then(|| "still loading groups".to_owned())
             })
-            .or_else(|| refused.is_some().then(unwritten));
-        let disk = full.or_else(|| refused.map(|why| format!("disk writes are failing: {why}")));
+            .or_else(|| write_error.is_some().then(write_failure_message));
+        let disk =
+            full.or_else(|| write_error.map(|why| format!("disk writes are failing: {why}")));
         let mut checks = vec![
             Check::new("workers", self.workers()),
             Check::new("listeners", self.accepting()),
@@ -224,7 +225,7 @@ impl Views for Health {
             partitions,
             Check::degraded("configs", condition.refused),
             Check::degraded("coordinators", coordinators),
-            Check::degraded("files", damaged),
+            Check::degraded("files", corrupt),
             Check::degraded("disk", disk),
         ];
         checks.extend(self.parts.broker.cluster_link().map(cluster));
@@ -238,15 +239,15 @@ impl Views for Health {
         let metrics = &self.parts.metrics;
         let taken = self.parts.requests.taken();
         metrics.inflight_bytes.set(gauge(taken));
-        let taken = self.parts.broker.answers().taken();
+        let taken = self.parts.broker.response_budget().taken();
         metrics.answer_bytes.set(gauge(taken));
         let condition = self.parts.broker.condition();
-        let shown = &metrics.condition;
-        shown.partitions.set(gauge(condition.partitions));
-        shown.partitions_offline.set(gauge(condition.offline));
-        shown.shards_offline.set(gauge(condition.closed.len()));
-        shown.damaged_files.set(gauge(self.damaged().len()));
-        shown.disk_full.set(i64::from(self.parts.space.is_full()));
+        let gauges = &metrics.condition;
+        gauges.partitions.set(gauge(condition.partitions));
+        gauges.partitions_offline.set(gauge(condition.offline));
+        gauges.shards_offline.set(gauge(condition.closed.len()));
+        gauges.damaged_files.set(gauge(self.corrupt_files().len()));
+        gauges.disk_full.set(i64::from(self.parts.space.is_full()));
         metrics.encode().map_err(|error| error.to_string())
     }
 }

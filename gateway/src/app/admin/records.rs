@@ -5,11 +5,11 @@ use std::ops::Range;
 use admin_api::Problem;
 use admin_api::views::Record;
 use store_adapter::batch::{BatchHeader, HEADER_LEN};
-use store_adapter::compression::{UNPACKED_MAX, unpack};
+use store_adapter::compression::{DECOMPRESSED_MAX, decompress};
 use store_adapter::records::Records;
 use store_adapter::store::StoredBatch;
 
-use crate::partition::{Fate, Partition, ReadError};
+use crate::partition::{BatchStatus, Partition, ReadError};
 
 const READ_BYTES: usize = 256 << 10;
 /// A page ends early after this many decompressed bytes.
@@ -19,60 +19,66 @@ struct Page {
     records: Vec<Record>,
     limit: usize,
     /// The offsets that are still wanted.
-    left: Range<i64>,
+    remaining: Range<i64>,
     bytes: usize,
 }
 
 impl Page {
     fn is_done(&self) -> bool {
-        self.records.len() >= self.limit || self.left.is_empty() || self.bytes >= PAGE_BYTES_MAX
+        self.records.len() >= self.limit
+            || self.remaining.is_empty()
+            || self.bytes >= PAGE_BYTES_MAX
     }
 
-    fn add(&mut self, batch: &StoredBatch, fate: Fate) -> Result<(), Box<dyn std::error::Error>> {
+    fn add(
+        &mut self,
+        batch: &StoredBatch,
+        status: BatchStatus,
+    ) -> Result<(), Box<dyn std::error::Error>> {
         let header = BatchHeader::read(&batch.bytes)?;
-        let plain = unpack(&header, &batch.bytes.slice(HEADER_LEN..), UNPACKED_MAX)?;
-        for record in Records::unpacked(&header, &plain)? {
+        let decompressed = decompress(&header, &batch.bytes.slice(HEADER_LEN..), DECOMPRESSED_MAX)?;
+        for record in Records::decompressed(&header, &decompressed)? {
             let record = record?;
             let offset = batch.base_offset + i64::from(record.offset_delta);
             if self.is_done() {
                 return Ok(());
             }
-            if !self.left.contains(&offset) {
+            if !self.remaining.contains(&offset) {
                 continue;
             }
-            self.left.start = offset + 1;
-            let mut shown = match fate {
-                Fate::Marker(commit) => Record::marker(offset, commit),
-                Fate::Committed => Record::new(offset, "committed"),
-                Fate::Aborted => Record::new(offset, "aborted"),
-                Fate::Open => Record::new(offset, "open"),
+            self.remaining.start = offset + 1;
+            let mut view = match status {
+                BatchStatus::Marker(commit) => Record::marker(offset, commit),
+                BatchStatus::Committed => Record::new(offset, "committed"),
+                BatchStatus::Aborted => Record::new(offset, "aborted"),
+                BatchStatus::Open => Record::new(offset, "open"),
             };
-            shown.timestamp_ms = record.timestamp;
-            shown.transactional = header.is_transactional();
+            view.timestamp_ms = record.timestamp;
+            view.transactional = header.is_transactional();
             let has_producer = header.producer_id.0 >= 0;
-            shown.producer_id = has_producer.then_some(header.producer_id.0);
-            shown.producer_epoch = has_producer.then_some(header.producer_epoch.0);
+            view.producer_id = has_producer.then_some(header.producer_id.0);
+            view.producer_epoch = has_producer.then_some(header.producer_epoch.0);
             if !header.is_control() {
                 let first = Some(header.base_sequence).filter(|first| first.0 >= 0);
-                shown.sequence = first.map(|first| first.plus(record.offset_delta).0);
-                shown.set_contents(record.key, record.value, record.headers());
+                view.sequence = first.map(|first| first.plus(record.offset_delta).0);
+                view.set_contents(record.key, record.value, record.headers());
             }
-            self.records.push(shown);
+            self.records.push(view);
         }
-        self.left.start = self.left.start.max(batch.last_offset + 1);
-        self.bytes += HEADER_LEN + plain.len();
+        self.remaining.start = self.remaining.start.max(batch.last_offset + 1);
+        self.bytes += HEADER_LEN + decompressed.len();
         Ok(())
     }
 
-    fn add_all(mut self, batches: &[(StoredBatch, Fate)]) -> Result<Self, Problem> {
+    fn add_all(mut self, batches: &[(StoredBatch, BatchStatus)]) -> Result<Self, Problem> {
         if batches.is_empty() {
-            self.left.start = self.left.end;
+            self.remaining.start = self.remaining.end;
         }
-        for (batch, fate) in batches {
+        for (batch, status) in batches {
             if self.is_done() {
                 break;
             }
-            self.add(batch, *fate).map_err(|error| {
+            self.add(batch, *status).map_err(|error| {
                 let (first, next) = (batch.base_offset, batch.last_offset + 1);
                 let why = format!("failed to decode offset {first}: {error}; try offset {next}");
                 Problem::unavailable("Damaged", why)
@@ -91,17 +97,17 @@ pub(super) async fn read(
     let mut page = Page {
         records: Vec::new(),
         limit,
-        left: offsets,
+        remaining: offsets,
         bytes: 0,
     };
     while !page.is_done() {
-        let read = partition.read_fates(page.left.start, page.left.end, READ_BYTES);
+        let read = partition.read_with_status(page.remaining.start, page.remaining.end, READ_BYTES);
         let batches = read.await.map_err(|error| match error {
             ReadError::OffsetOutOfRange => Problem::later("the records were deleted meanwhile"),
             error => Problem::later(format!("failed to read the partition: {error}")),
         })?;
-        let added = partition.apart(move || page.add_all(&batches)).await;
+        let added = partition.run_blocking(move || page.add_all(&batches)).await;
         page = added.ok_or_else(|| Problem::later("failed to start a thread"))??;
     }
-    Ok((page.records, page.left.start))
+    Ok((page.records, page.remaining.start))
 }

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use admin_api::views::{
     Bounds, BoxFuture, ClusterViews, DataViews, HistoryView, HoldView, IdPattern, Job, KafkaCode,
-    Look, NoPartition, PartitionView, Pass,
+    NoPartition, PartitionView, Pass, ProducerVisitor,
 };
 use admin_api::{Faults, TxnViews};
 use coordinator::machine::group::GroupError;
 use coordinator::machine::group::offsets::OffsetTable;
 use coordinator::machine::txn::{Session, TxnEntry, TxnError};
-use coordinator::service::cluster::{Found, QueuedMarkers, SharedFiles};
+use coordinator::service::cluster::{BrokerFile, QueuedMarkers, SharedFiles};
 use coordinator::service::txns::{SlotGap, Txns};
 use coordinator::volume::format::{FencesFile, IdBlockFile};
 use futures_util::StreamExt;
@@ -25,7 +25,7 @@ use store_adapter::volume::Volume;
 use tokio::sync::{mpsc, oneshot};
 
 use super::cluster::Cluster;
-use super::data::{Data, found};
+use super::data::{Data, led_partition};
 use crate::app::boot::Running;
 use crate::app::sockets::host_and_port;
 use crate::broker::Broker;
@@ -39,7 +39,7 @@ use crate::metrics::error_name;
 /// Maximum transactional IDs that one pass processes.
 const PASS_MAX: usize = 10_000;
 /// Transactional IDs processed concurrently.
-const AT_ONCE: usize = 64;
+const CONCURRENCY_MAX: usize = 64;
 /// Maximum jobs queued for the I/O task, and for the worker.
 const JOBS_MAX: usize = 64;
 
@@ -122,12 +122,12 @@ impl TxnViews for Transactions {
         self.broker.txns().slot_of(id)
     }
 
-    fn visit(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
-        self.broker.txns().visit(look)
+    fn visit(&self, visitor: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
+        self.broker.txns().visit(visitor)
     }
 
-    fn visit_active(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
-        self.broker.txns().visit_active(look)
+    fn visit_active(&self, visitor: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
+        self.broker.txns().visit_active(visitor)
     }
 
     fn transaction(&self, id: &str) -> Result<Option<TxnEntry>, TxnError> {
@@ -155,10 +155,10 @@ impl TxnViews for Transactions {
         &self,
         topic: &str,
         partition: i32,
-        look: Look<'_>,
+        visitor: ProducerVisitor<'_>,
     ) -> Result<PartitionView, NoPartition> {
-        let partition = found(&self.broker, topic, partition)?;
-        let (visible, ()) = partition.look(look);
+        let partition = led_partition(&self.broker, topic, partition)?;
+        let (visible, ()) = partition.with_producers(visitor);
         Ok(PartitionView {
             topic_id: partition.id().topic.to_string(),
             leader_epoch: partition.epoch().0,
@@ -170,7 +170,9 @@ impl TxnViews for Transactions {
     }
 
     fn bounds(&self, topic: &str, partition: i32) -> Option<Bounds> {
-        let visible = found(&self.broker, topic, partition).ok()?.visible();
+        let visible = led_partition(&self.broker, topic, partition)
+            .ok()?
+            .visible();
         Some(Bounds {
             high_watermark: visible.high_watermark,
             last_stable: visible.last_stable,
@@ -183,7 +185,9 @@ impl TxnViews for Transactions {
         for topic in &self.broker.topics() {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let visible = partition.visible();
-                if visible.last_stable < visible.high_watermark && partition.elsewhere().is_none() {
+                if visible.last_stable < visible.high_watermark
+                    && partition.not_leader_error().is_none()
+                {
                     count += 1;
                     if found.len() < max {
                         found.push((topic.name.to_string(), index));
@@ -198,22 +202,22 @@ impl TxnViews for Transactions {
         self.broker.offsets().table(group)
     }
 
-    fn fences(&self) -> BoxFuture<'_, Result<Vec<Found<FencesFile>>, String>> {
-        Box::pin(self.files.ask(|files| async move {
+    fn fences(&self) -> BoxFuture<'_, Result<Vec<BrokerFile<FencesFile>>, String>> {
+        Box::pin(self.files.run(|files| async move {
             let found = files.fences().await;
             found.map_err(|error| error.to_string())
         }))
     }
 
     fn marker_queue(&self) -> BoxFuture<'_, Result<(Vec<QueuedMarkers>, usize), String>> {
-        Box::pin(self.files.ask(|files| async move {
+        Box::pin(self.files.run(|files| async move {
             let found = files.queues().await;
             found.map_err(|error| error.to_string())
         }))
     }
 
-    fn id_blocks(&self) -> BoxFuture<'_, Result<Vec<Found<IdBlockFile>>, String>> {
-        Box::pin(self.files.ask(|files| async move {
+    fn id_blocks(&self) -> BoxFuture<'_, Result<Vec<BrokerFile<IdBlockFile>>, String>> {
+        Box::pin(self.files.run(|files| async move {
             let found = files.id_blocks().await;
             found.map_err(|error| error.to_string())
         }))
@@ -240,7 +244,7 @@ impl TxnViews for Transactions {
             let reaped = txns.reap(&id).await;
             reaped.map_err(|error| error.to_string())
         };
-        Box::pin(pass(due, reap))
+        Box::pin(run_pass(due, reap))
     }
 
     fn reconcile(&self) -> BoxFuture<'_, Pass> {
@@ -307,13 +311,13 @@ async fn finish(txns: Txns) -> Pass {
             }
         }
     };
-    let pass = pass(due, reconcile).await;
+    let pass = run_pass(due, reconcile).await;
     txns.flush();
     pass
 }
 
 /// Runs `one` for up to [`PASS_MAX`] due IDs. `one` returns whether it had anything to do.
-async fn pass<F: Future<Output = Result<bool, String>> + Send>(
+async fn run_pass<F: Future<Output = Result<bool, String>> + Send>(
     due: Vec<Arc<str>>,
     one: impl Fn(Arc<str>) -> F + Send,
 ) -> Pass {
@@ -324,7 +328,7 @@ async fn pass<F: Future<Output = Result<bool, String>> + Send>(
         async move { (id.to_string(), job.await) }
     });
     let jobs: Vec<_> = jobs.collect();
-    let mut outcomes = stream::iter(jobs).buffer_unordered(AT_ONCE);
+    let mut outcomes = stream::iter(jobs).buffer_unordered(CONCURRENCY_MAX);
     let mut pass = Pass {
         remaining,
         ..Pass::default()
@@ -375,7 +379,7 @@ impl IoTask {
         Self(jobs)
     }
 
-    async fn ask<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
+    async fn run<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
         &self,
         read: impl FnOnce(SharedFiles) -> F + Send + 'static,
     ) -> Result<T, String> {

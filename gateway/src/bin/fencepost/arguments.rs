@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use gateway::config::{
-    Config, ConfigError, FileForm, Origin, Setting, Settings, Unused, read_environment, read_file,
+    Config, ConfigError, FileFormat, Origin, Setting, Settings, Unused, read_environment, read_file,
 };
 
 use crate::commands::acl::Acl;
@@ -203,7 +203,7 @@ pub(super) fn unknown_command() -> Option<String> {
 
 /// The error for a flag that names one target before a verb and another after it. clap rejects
 /// other repetitions, but here it would ignore the first value.
-pub(super) fn two_targets() -> Option<String> {
+pub(super) fn conflicting_targets() -> Option<String> {
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let words: Vec<String> = words.take_while(|word| word != "--").collect();
     TARGET_FLAGS.iter().find_map(|names| {
@@ -240,9 +240,9 @@ impl Sources {
         }
         if let Some(file) = &self.config {
             let form = if self.properties {
-                FileForm::Properties
+                FileFormat::Properties
             } else {
-                FileForm::of(file)
+                FileFormat::of(file)
             };
             read_file(&mut settings, file, form)?;
         }
@@ -287,7 +287,7 @@ impl Sources {
             .all_given()
             .find(|(_, setting)| is_mangled(setting))
         {
-            return Err(settings.refuse(key, "valid UTF-8"));
+            return Err(settings.invalid_value(key, "valid UTF-8"));
         }
         Ok(settings)
     }
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_win_over_overrides_and_those_over_the_environment() {
+    fn precedence_is_flags_then_overrides_then_environment() {
         let environment = [("FENCEPOST_NODE_ID", "1"), ("FENCEPOST_STORE", "memory:")];
         let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let arguments = [
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn the_filter_comes_from_rust_log_unless_a_key_says_otherwise() {
+    fn log_filter_defaults_to_rust_log() {
         let variables = |pairs: &[(&str, &str)]| -> Vec<(String, String)> {
             pairs
                 .iter()

@@ -117,17 +117,11 @@ fn write(command: &Command, name: &str, page: &mut String) {
             .map(ToString::to_string)
             .unwrap_or_default();
         let help = help.replace('|', "\\|");
-        writeln!(
-            page,
-            "| {} | {help}{} |",
-            spelled(argument),
-            values(argument)
-        )
-        .unwrap();
+        writeln!(page, "| {} | {help}{} |", usage(argument), values(argument)).unwrap();
     }
 }
 
-fn spelled(argument: &Arg) -> String {
+fn usage(argument: &Arg) -> String {
     let names = argument.get_value_names().unwrap_or_default();
     let takes = argument.get_action().takes_values();
     let value = names.first().filter(|_| takes).map(ToString::to_string);
@@ -166,7 +160,7 @@ fn values(argument: &Arg) -> String {
 }
 
 #[test]
-fn the_page_of_the_command_line_is_current() {
+fn command_line_page_is_current() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/command-line.md");
     let page = page();
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -179,6 +173,6 @@ fn the_page_of_the_command_line_is_current() {
 }
 
 #[test]
-fn arguments_do_not_contradict_each_other() {
+fn clap_definitions_are_consistent() {
     <Arguments as CommandFactory>::command().debug_assert();
 }

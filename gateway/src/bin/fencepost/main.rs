@@ -24,7 +24,7 @@ use output::Failure;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if let Some(why) = arguments::unknown_command().or_else(arguments::two_targets) {
+    if let Some(why) = arguments::unknown_command().or_else(arguments::conflicting_targets) {
         return output::finish(Err(Failure::Usage(why)));
     }
     // Wrong arguments end the process here, with code 2.
@@ -33,35 +33,35 @@ fn main() -> ExitCode {
         Command::CheckConfig(check) => output::finish(check.run()),
         Command::Completions(completions) => output::finish(Ok(completions.script())),
         Command::Config(config) => output::finish(config.run()),
-        Command::Consume(consume) => ask(consume.run()),
+        Command::Consume(consume) => run_async(consume.run()),
         Command::Demo(demo) => output::finish(demo.run()),
-        Command::Doctor(doctor) => ask(doctor.run()),
-        Command::Group(group) => ask(group.run()),
-        Command::Health(health) => ask(health.run()),
-        Command::Produce(produce) => ask(produce.run()),
-        Command::Store(store) => ask(store.run()),
-        Command::Topic(topic) => ask(topic.run()),
-        Command::Txn(txn) => ask(txn.run()),
-        Command::Acl(acl) => ask(acl.run()),
-        Command::User(user) => ask(user.run()),
-        Command::Assess(assess) => ask(assess.run()),
-        Command::Drill(drill) => ask(drill.run()),
-        Command::Fault(fault) => ask(fault.run()),
-        Command::Mirror(mirror) => ask(mirror.run()),
-        Command::Verify(verify) => ask(verify.run()),
+        Command::Doctor(doctor) => run_async(doctor.run()),
+        Command::Group(group) => run_async(group.run()),
+        Command::Health(health) => run_async(health.run()),
+        Command::Produce(produce) => run_async(produce.run()),
+        Command::Store(store) => run_async(store.run()),
+        Command::Topic(topic) => run_async(topic.run()),
+        Command::Txn(txn) => run_async(txn.run()),
+        Command::Acl(acl) => run_async(acl.run()),
+        Command::User(user) => run_async(user.run()),
+        Command::Assess(assess) => run_async(assess.run()),
+        Command::Drill(drill) => run_async(drill.run()),
+        Command::Fault(fault) => run_async(fault.run()),
+        Command::Mirror(mirror) => run_async(mirror.run()),
+        Command::Verify(verify) => run_async(verify.run()),
         Command::Volume(volume) => output::finish(volume.run()),
     }
 }
 
 /// Runs a command that sends requests to a broker.
-fn ask(answer: impl Future<Output = Result<String, Failure>>) -> ExitCode {
+fn run_async(command: impl Future<Output = Result<String, Failure>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let outcome = match runtime {
         // Boxed, or each command would be compiled for both of tokio's schedulers.
-        Ok(runtime) => runtime.block_on(answer.boxed_local()),
-        Err(error) => Err(Failure::Refused(format!(
+        Ok(runtime) => runtime.block_on(command.boxed_local()),
+        Err(error) => Err(Failure::Rejected(format!(
             "failed to start the async runtime: {error}"
         ))),
     };

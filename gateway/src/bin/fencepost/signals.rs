@@ -10,18 +10,18 @@ pub(crate) struct Signals {
 }
 
 /// The termination signals and SIGHUP, for commands that must clean up before they exit.
-pub(crate) struct EverySignal {
-    ending: Signals,
+pub(crate) struct SignalsWithHangUp {
+    termination: Signals,
     /// `None` if SIGHUP is ignored, as under `nohup`.
     hang_up: Option<Signal>,
 }
 
-impl EverySignal {
+impl SignalsWithHangUp {
     pub(crate) fn new() -> io::Result<Self> {
-        let heard = !is_hang_up_ignored();
-        let hang_up = heard.then(|| signal(SignalKind::hangup()));
+        let is_handled = !is_hang_up_ignored();
+        let hang_up = is_handled.then(|| signal(SignalKind::hangup()));
         Ok(Self {
-            ending: Signals::new()?,
+            termination: Signals::new()?,
             hang_up: hang_up.transpose()?,
         })
     }
@@ -34,7 +34,7 @@ impl EverySignal {
             }
         };
         tokio::select! {
-            name = self.ending.next() => name,
+            name = self.termination.next() => name,
             () = hung_up => "SIGHUP",
         }
     }

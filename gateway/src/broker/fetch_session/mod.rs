@@ -10,6 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
+// Released names.
+#[doc(hidden)]
+pub use self::{FetchParams as FetchWish, ResponseSummary as Answered};
+
 /// Idle time after which a session may be evicted (Kafka's
 /// `MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
 const EVICTION_MS: u64 = 120_000;
@@ -19,7 +23,7 @@ const SESSION_MAX: usize = 8 << 20;
 /// Memory limit of all sessions together.
 const TOTAL_MAX: usize = 64 << 20;
 /// Memory per partition in both maps, excluding the topic name.
-const ENTRY: usize = 256;
+const ENTRY_BYTES: usize = 256;
 
 /// Session epoch of a full fetch that creates a session.
 const FULL_EPOCH: i32 = 0;
@@ -39,7 +43,7 @@ pub struct FetchKey {
 
 /// The fetch parameters of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FetchWish {
+pub struct FetchParams {
     /// First offset wanted.
     pub fetch_offset: i64,
     /// Byte limit of the partition.
@@ -52,7 +56,7 @@ pub struct FetchWish {
 
 /// One partition's response, summarized to detect changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Answered {
+pub struct ResponseSummary {
     /// High watermark.
     pub high_watermark: i64,
     /// Log start offset.
@@ -85,7 +89,7 @@ pub struct FetchPlan {
     /// Whether the response omits unchanged partitions.
     pub incremental: bool,
     /// Partitions in the order in which they are served.
-    pub wishes: Vec<(FetchKey, FetchWish)>,
+    pub wishes: Vec<(FetchKey, FetchParams)>,
 }
 
 /// The session-related fields of a Fetch request.
@@ -98,16 +102,16 @@ pub struct SessionRequest {
     /// Whether topics are named by id (v13+).
     pub by_id: bool,
     /// Partitions listed.
-    pub wishes: Vec<(FetchKey, FetchWish)>,
+    pub wishes: Vec<(FetchKey, FetchParams)>,
     /// Partitions to forget.
     pub forgotten: Vec<FetchKey>,
 }
 
 #[derive(Debug)]
 struct Entry {
-    wish: FetchWish,
+    params: FetchParams,
     /// Position in the read order.
-    place: u64,
+    position: u64,
     /// The high watermark and log start offset last sent.
     sent: Option<(i64, i64)>,
 }
@@ -118,7 +122,7 @@ struct Session {
     by_id: bool,
     created_ms: u64,
     used_ms: u64,
-    next_place: u64,
+    next_position: u64,
     entries: BTreeMap<FetchKey, Entry>,
     order: BTreeMap<u64, FetchKey>,
     /// Memory used by the entries.
@@ -164,8 +168,11 @@ impl FetchSessions {
     ) -> Result<FetchPlan, SessionError> {
         if matches!(request.epoch, FINAL_EPOCH | FULL_EPOCH) {
             self.close(request.session_id);
-            let wishes = each_once(request.wishes);
-            let request = SessionRequest { wishes, ..request };
+            let partitions = dedup_partitions(request.wishes);
+            let request = SessionRequest {
+                wishes: partitions,
+                ..request
+            };
             let session_id = if request.epoch == FULL_EPOCH {
                 self.open(&request, now_ms, random)
             } else {
@@ -177,10 +184,14 @@ impl FetchSessions {
                 wishes: request.wishes,
             });
         }
-        self.go_on(request, now_ms)
+        self.plan_incremental(request, now_ms)
     }
 
-    fn go_on(&mut self, request: SessionRequest, now_ms: u64) -> Result<FetchPlan, SessionError> {
+    fn plan_incremental(
+        &mut self,
+        request: SessionRequest,
+        now_ms: u64,
+    ) -> Result<FetchPlan, SessionError> {
         let id = request.session_id;
         let session = self.sessions.get_mut(&id).ok_or(SessionError::NotFound)?;
         if session.epoch != request.epoch {
@@ -203,8 +214,8 @@ impl FetchSessions {
         let mut fits = true;
         // As in Kafka, a partition that is both requested and forgotten is forgotten.
         let wanted = request.wishes.into_iter();
-        for (key, wish) in wanted.filter(|(key, _)| !forgotten.contains(key)) {
-            fits = session.put(key, wish);
+        for (key, params) in wanted.filter(|(key, _)| !forgotten.contains(key)) {
+            fits = session.put(key, params);
             if !fits {
                 break;
             }
@@ -218,12 +229,12 @@ impl FetchSessions {
                 wishes: Vec::new(),
             });
         }
-        let fits = fits && self.fit(0, now_ms);
+        let fits = fits && self.evict_for_bytes(0, now_ms);
         match self.sessions.get(&id) {
             Some(session) if fits => Ok(FetchPlan {
                 session_id: id,
                 incremental: true,
-                wishes: session.wishes(),
+                wishes: session.partitions(),
             }),
             _ => {
                 self.close(id);
@@ -233,24 +244,24 @@ impl FetchSessions {
     }
 
     /// Records a partition's response. Returns whether an incremental response must include it.
-    pub fn answer(&mut self, session_id: i32, key: &FetchKey, answered: Answered) -> bool {
+    pub fn answer(&mut self, session_id: i32, key: &FetchKey, summary: ResponseSummary) -> bool {
         let Some(session) = self.sessions.get_mut(&session_id) else {
             return true;
         };
         let Some(entry) = session.entries.get_mut(key) else {
             return true;
         };
-        let now = (answered.high_watermark, answered.log_start);
+        let now = (summary.high_watermark, summary.log_start);
         let changed = entry.sent != Some(now);
         // After an error, the next response includes the partition even if it is unchanged.
-        entry.sent = (!answered.has_error).then_some(now);
-        if answered.has_records {
-            session.order.remove(&entry.place);
-            entry.place = session.next_place;
-            session.order.insert(session.next_place, key.clone());
-            session.next_place += 1;
+        entry.sent = (!summary.has_error).then_some(now);
+        if summary.has_records {
+            session.order.remove(&entry.position);
+            entry.position = session.next_position;
+            session.order.insert(session.next_position, key.clone());
+            session.next_position += 1;
         }
-        changed || answered.has_records || answered.has_error
+        changed || summary.has_records || summary.has_error
     }
 
     fn open(&mut self, request: &SessionRequest, now_ms: u64, random: u64) -> i32 {
@@ -258,7 +269,9 @@ impl FetchSessions {
         if request.wishes.is_empty() || bytes > SESSION_MAX || self.slots == 0 {
             return 0;
         }
-        if !self.fit(bytes, now_ms) || !self.make_room(request.wishes.len(), now_ms) {
+        if !self.evict_for_bytes(bytes, now_ms)
+            || !self.evict_for_slot(request.wishes.len(), now_ms)
+        {
             return 0;
         }
         let mut id = i32::try_from(random & 0x7fff_ffff).unwrap_or(1).max(1);
@@ -270,13 +283,13 @@ impl FetchSessions {
             by_id: request.by_id,
             created_ms: now_ms,
             used_ms: now_ms,
-            next_place: 0,
+            next_position: 0,
             entries: BTreeMap::new(),
             order: BTreeMap::new(),
             bytes: 0,
         };
-        for (key, wish) in &request.wishes {
-            session.put(key.clone(), *wish);
+        for (key, params) in &request.wishes {
+            session.put(key.clone(), *params);
         }
         self.bytes += session.bytes;
         self.sessions.insert(id, session);
@@ -290,9 +303,9 @@ impl FetchSessions {
     }
 
     /// Evicts idle sessions until `bytes` more fit. Returns whether they do.
-    fn fit(&mut self, bytes: usize, now_ms: u64) -> bool {
+    fn evict_for_bytes(&mut self, bytes: usize, now_ms: u64) -> bool {
         while self.bytes + bytes > TOTAL_MAX {
-            let idle = self.idlest(now_ms);
+            let idle = self.evictable_lru(now_ms);
             if !idle.is_some_and(|id| self.close(id)) {
                 return false;
             }
@@ -301,19 +314,19 @@ impl FetchSessions {
     }
 
     /// The least recently used session, if it has been idle long enough to evict.
-    fn idlest(&self, now_ms: u64) -> Option<i32> {
+    fn evictable_lru(&self, now_ms: u64) -> Option<i32> {
         let idle = |session: &Session| now_ms.saturating_sub(session.used_ms) >= EVICTION_MS;
         let idle = self.sessions.iter().filter(|(_, session)| idle(session));
         idle.min_by_key(|(id, session)| (session.used_ms, **id))
             .map(|(id, _)| *id)
     }
 
-    fn make_room(&mut self, size: usize, now_ms: u64) -> bool {
+    fn evict_for_slot(&mut self, size: usize, now_ms: u64) -> bool {
         if self.sessions.len() < self.slots {
             return true;
         }
         let old = |session: &Session| now_ms.saturating_sub(session.created_ms) >= EVICTION_MS;
-        let victim = self.idlest(now_ms).or_else(|| {
+        let victim = self.evictable_lru(now_ms).or_else(|| {
             self.sessions
                 .iter()
                 .filter(|(_, session)| old(session) && session.entries.len() < size)
@@ -327,45 +340,49 @@ impl FetchSessions {
 impl FetchKey {
     /// The memory charged for this partition in a session.
     fn bytes(&self) -> usize {
-        ENTRY + self.name.len()
+        ENTRY_BYTES + self.name.len()
     }
 }
 
 /// Removes duplicate partitions, keeping the first position and the last parameters.
-fn each_once(wishes: Vec<(FetchKey, FetchWish)>) -> Vec<(FetchKey, FetchWish)> {
+fn dedup_partitions(partitions: Vec<(FetchKey, FetchParams)>) -> Vec<(FetchKey, FetchParams)> {
     let mut last = BTreeMap::new();
-    for (key, wish) in &wishes {
-        last.insert(key.clone(), *wish);
+    for (key, params) in &partitions {
+        last.insert(key.clone(), *params);
     }
-    let once = |(key, _)| last.remove(&key).map(|wish| (key, wish));
-    wishes.into_iter().filter_map(once).collect()
+    let once = |(key, _)| last.remove(&key).map(|params| (key, params));
+    partitions.into_iter().filter_map(once).collect()
 }
 
 impl Session {
     /// The session's partitions, in read order.
-    fn wishes(&self) -> Vec<(FetchKey, FetchWish)> {
-        let entry = |key: &FetchKey| self.entries.get(key).map(|entry| (key.clone(), entry.wish));
+    fn partitions(&self) -> Vec<(FetchKey, FetchParams)> {
+        let entry = |key: &FetchKey| {
+            self.entries
+                .get(key)
+                .map(|entry| (key.clone(), entry.params))
+        };
         self.order.values().filter_map(entry).collect()
     }
 
     /// Adds or updates a partition. Returns false if the session is full.
-    fn put(&mut self, key: FetchKey, wish: FetchWish) -> bool {
+    fn put(&mut self, key: FetchKey, params: FetchParams) -> bool {
         if let Some(entry) = self.entries.get_mut(&key) {
-            entry.wish = wish;
+            entry.params = params;
             return true;
         }
         if self.bytes + key.bytes() > SESSION_MAX {
             return false;
         }
         self.bytes += key.bytes();
-        let place = self.next_place;
-        self.next_place += 1;
-        self.order.insert(place, key.clone());
+        let position = self.next_position;
+        self.next_position += 1;
+        self.order.insert(position, key.clone());
         self.entries.insert(
             key,
             Entry {
-                wish,
-                place,
+                params,
+                position,
                 sent: None,
             },
         );
@@ -374,7 +391,7 @@ impl Session {
 
     fn forget(&mut self, key: &FetchKey) {
         if let Some(entry) = self.entries.remove(key) {
-            self.order.remove(&entry.place);
+            self.order.remove(&entry.position);
             self.bytes -= key.bytes();
         }
     }

@@ -10,8 +10,8 @@ fn key(partition: i32) -> FetchKey {
     }
 }
 
-fn wish(fetch_offset: i64) -> FetchWish {
-    FetchWish {
+fn params(fetch_offset: i64) -> FetchParams {
+    FetchParams {
         fetch_offset,
         max_bytes: 1,
         current_leader_epoch: -1,
@@ -24,13 +24,13 @@ fn request(session_id: i32, epoch: i32, partitions: &[i32]) -> SessionRequest {
         session_id,
         epoch,
         by_id: false,
-        wishes: partitions.iter().map(|p| (key(*p), wish(0))).collect(),
+        wishes: partitions.iter().map(|p| (key(*p), params(0))).collect(),
         forgotten: Vec::new(),
     }
 }
 
-fn idle(high_watermark: i64) -> Answered {
-    Answered {
+fn idle(high_watermark: i64) -> ResponseSummary {
+    ResponseSummary {
         high_watermark,
         log_start: 0,
         has_records: false,
@@ -78,7 +78,7 @@ fn epochs_count_up_and_wrap_to_one() {
 }
 
 #[test]
-fn a_session_keeps_one_way_of_naming() {
+fn session_cannot_switch_between_topic_names_and_ids() {
     let mut cache = FetchSessions::new(2);
     cache.plan(request(0, 0, &[0]), 0, 7).unwrap();
     let crossed = SessionRequest {
@@ -92,7 +92,7 @@ fn a_session_keeps_one_way_of_naming() {
 }
 
 #[test]
-fn only_what_changed_is_answered_and_served_partitions_go_last() {
+fn unchanged_partitions_are_omitted_and_served_ones_move_last() {
     let mut cache = FetchSessions::new(2);
     cache.plan(request(0, 0, &[0, 1, 2]), 0, 7).unwrap();
     for partition in 0..3 {
@@ -107,7 +107,7 @@ fn only_what_changed_is_answered_and_served_partitions_go_last() {
         cache.answer(7, &key(1), idle(6)),
         "a moved high watermark is news"
     );
-    let records = Answered {
+    let records = ResponseSummary {
         has_records: true,
         ..idle(6)
     };
@@ -120,7 +120,7 @@ fn only_what_changed_is_answered_and_served_partitions_go_last() {
         .map(|(key, _)| key.partition)
         .collect();
     assert_eq!(order, [1, 2, 0]);
-    let failed = Answered {
+    let failed = ResponseSummary {
         has_error: true,
         ..idle(6)
     };
@@ -132,23 +132,23 @@ fn only_what_changed_is_answered_and_served_partitions_go_last() {
 }
 
 #[test]
-fn forgotten_partitions_are_gone_and_new_offsets_are_taken() {
+fn incremental_fetch_forgets_and_updates_partitions() {
     let mut cache = FetchSessions::new(2);
     cache.plan(request(0, 0, &[0, 1]), 0, 7).unwrap();
     let mut next = request(7, 1, &[]);
     next.forgotten = vec![key(0)];
-    next.wishes = vec![(key(1), wish(9)), (key(4), wish(3))];
+    next.wishes = vec![(key(1), params(9)), (key(4), params(3))];
     let plan = cache.plan(next, 0, 0).unwrap();
-    assert_eq!(plan.wishes, [(key(1), wish(9)), (key(4), wish(3))]);
+    assert_eq!(plan.wishes, [(key(1), params(9)), (key(4), params(3))]);
     let mut both = request(7, 2, &[]);
     both.forgotten = vec![key(1), key(5)];
-    both.wishes = vec![(key(1), wish(2)), (key(5), wish(2))];
+    both.wishes = vec![(key(1), params(2)), (key(5), params(2))];
     let plan = cache.plan(both, 0, 0).unwrap();
-    assert_eq!(plan.wishes, [(key(4), wish(3))]);
+    assert_eq!(plan.wishes, [(key(4), params(3))]);
 }
 
 #[test]
-fn a_full_cache_gives_way_only_to_idle_or_smaller_sessions() {
+fn full_cache_evicts_only_idle_or_smaller_sessions() {
     let mut cache = FetchSessions::new(1);
     assert_eq!(cache.plan(request(0, 0, &[0]), 0, 7).unwrap().session_id, 7);
     assert_eq!(
@@ -206,7 +206,7 @@ fn a_session_that_forgets_its_last_partition_ends() {
 }
 
 /// A request for partitions whose session entries total `bytes`.
-fn of_bytes(session_id: i32, epoch: i32, first: i32, bytes: usize) -> SessionRequest {
+fn request_of_size(session_id: i32, epoch: i32, first: i32, bytes: usize) -> SessionRequest {
     let count = i32::try_from(bytes / key(0).bytes()).unwrap();
     let partitions: Vec<i32> = (first..first + count).collect();
     request(session_id, epoch, &partitions)
@@ -216,24 +216,24 @@ fn of_bytes(session_id: i32, epoch: i32, first: i32, bytes: usize) -> SessionReq
 fn sessions_share_a_bounded_amount_of_memory() {
     let mut cache = FetchSessions::new(1000);
     // A fetch above the per-session limit is served without a session.
-    let plan = cache.plan(of_bytes(0, 0, 0, SESSION_MAX + 1000), 0, 5);
+    let plan = cache.plan(request_of_size(0, 0, 0, SESSION_MAX + 1000), 0, 5);
     let plan = plan.unwrap();
     assert_eq!(plan.session_id, 0);
     assert!(plan.wishes.len() > 30_000);
     // Eight sessions of the maximum size fill the cache.
     for id in 1..=8 {
-        let plan = cache.plan(of_bytes(0, 0, 0, SESSION_MAX), 0, id);
+        let plan = cache.plan(request_of_size(0, 0, 0, SESSION_MAX), 0, id);
         assert_eq!(plan.unwrap().session_id, i32::try_from(id).unwrap());
     }
     let plan = cache
-        .plan(of_bytes(0, 0, 0, SESSION_MAX), 60_000, 9)
+        .plan(request_of_size(0, 0, 0, SESSION_MAX), 60_000, 9)
         .unwrap();
     assert_eq!(plan.session_id, 0, "the others are in use");
     assert!(cache.bytes <= TOTAL_MAX);
     // An idle session is evicted; the recently used one is kept.
     cache.plan(request(3, 1, &[]), 100_000, 0).unwrap();
     let plan = cache
-        .plan(of_bytes(0, 0, 0, SESSION_MAX), 121_000, 9)
+        .plan(request_of_size(0, 0, 0, SESSION_MAX), 121_000, 9)
         .unwrap();
     assert_eq!((plan.session_id, cache.len()), (9, 8));
     assert!(cache.plan(request(3, 2, &[]), 121_000, 0).is_ok());
@@ -242,17 +242,21 @@ fn sessions_share_a_bounded_amount_of_memory() {
 }
 
 #[test]
-fn a_session_that_outgrows_its_room_ends() {
+fn session_is_closed_when_it_exceeds_its_memory_limit() {
     let mut cache = FetchSessions::new(1000);
     cache.plan(request(0, 0, &[0]), 0, 7).unwrap();
-    assert!(cache.plan(of_bytes(7, 1, 1, SESSION_MAX / 2), 0, 0).is_ok());
-    let more = of_bytes(7, 2, 1_000_000, SESSION_MAX / 2);
+    assert!(
+        cache
+            .plan(request_of_size(7, 1, 1, SESSION_MAX / 2), 0, 0)
+            .is_ok()
+    );
+    let more = request_of_size(7, 2, 1_000_000, SESSION_MAX / 2);
     assert_eq!(cache.plan(more, 0, 0), Err(SessionError::NotFound));
     assert!(cache.is_empty() && cache.bytes == 0);
 }
 
 #[test]
-fn long_names_count() {
+fn topic_names_count_toward_the_memory_limit() {
     let mut cache = FetchSessions::new(1000);
     let mut long = request(0, 0, &[0, 1, 2]);
     for (key, _) in &mut long.wishes {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use coordinator::machine::txn::{Added, Client, Named, Session, TxnError, Verified};
-use coordinator::service::txns::Undecided;
+use coordinator::machine::txn::{Added, Client, RequestedPartition, Session, TxnError, Verified};
+use coordinator::service::txns::PendingMarkerReport;
 use serde::{Deserialize, Serialize};
 use store_adapter::ids::ProducerId;
 
@@ -14,8 +14,8 @@ use store_adapter::ids::ProducerId;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Request {
-    VerifyPartitions(Txn, Vec<Named>),
-    AddPartitions(Txn, Vec<Named>),
+    VerifyPartitions(Txn, Vec<RequestedPartition>),
+    AddPartitions(Txn, Vec<RequestedPartition>),
     VerifyGroup(Txn, Arc<str>),
     AddGroup(Txn, Arc<str>),
     Undecided(BTreeSet<ProducerId>),
@@ -81,7 +81,7 @@ pub(crate) enum Response {
     Verified(Verified),
     Added(Added),
     InTxn(Option<u64>),
-    Undecided(Undecided),
+    Undecided(PendingMarkerReport),
     /// One entry per requested partition; `None` unless the receiver leads it.
     Producers(Vec<Option<Vec<Producer>>>),
     Failed(TxnError),

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator::machine::txn::{Added, Client, Named, Session, TxnError, Verified};
+use coordinator::machine::txn::{Added, Client, RequestedPartition, Session, TxnError, Verified};
 use coordinator::service::cluster::{ClusterNode, Member};
-use coordinator::service::txns::Undecided;
+use coordinator::service::txns::PendingMarkerReport;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use store_adapter::ids::{BrokerId, ProducerId};
@@ -21,7 +21,7 @@ use self::message::{Hint, Request, Response, Txn};
 use super::Peers;
 
 /// How long a broker waits for another one, which may have to write a transaction slot.
-pub(crate) const PEER_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a request to another broker got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -79,12 +79,12 @@ impl Link {
         ids.filter(|id| *id != self.node.broker()).collect()
     }
 
-    /// Sends a request. Fails after the timeout `patience`, or if the target stops or restarts.
+    /// Sends a request. Fails after the timeout `timeout`, or if the target stops or restarts.
     pub(crate) async fn call(
         &self,
         to: BrokerId,
         request: &Request,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Response, PeerError> {
         let mut roster = self.node.roster();
         let is_target = |member: &Member| member.id == to && member.is_live();
@@ -104,7 +104,7 @@ impl Link {
             _ = roster.wait_for(|now| !now.members.iter().any(is_same)) => {
                 return Err(unknown("it stopped before it responded"));
             }
-            () = self.env.clock.sleep(patience) => return Err(unknown("the request timed out")),
+            () = self.env.clock.sleep(timeout) => return Err(unknown("the request timed out")),
         };
         serde_json::from_slice(&response).map_err(|_| unknown("its response is malformed"))
     }
@@ -114,14 +114,14 @@ impl Link {
         &self,
         request: &Request,
     ) -> Vec<(BrokerId, Result<Response, PeerError>)> {
-        let call = async |to| (to, self.call(to, request, PEER_WAIT).await);
+        let call = async |to| (to, self.call(to, request, PEER_TIMEOUT).await);
         join_all(self.others().into_iter().map(call)).await
     }
 
     /// Sends a hint in the background. It may be lost.
     pub(crate) fn hint(&self, to: BrokerId, hint: Hint) {
         let link = self.clone();
-        let task = async move { drop(link.call(to, &Request::Hint(hint), PEER_WAIT).await) };
+        let task = async move { drop(link.call(to, &Request::Hint(hint), PEER_TIMEOUT).await) };
         drop(self.env.runtime.spawn("hint", Box::pin(task)));
     }
 
@@ -148,7 +148,7 @@ impl Link {
     }
 
     /// Sends a request to a transaction's remote coordinator.
-    fn ask<T: Send + 'static>(
+    fn call_coordinator<T: Send + 'static>(
         &self,
         (id, session, client): (&str, Session, Option<&Client>),
         request: impl FnOnce(Txn) -> Request,
@@ -165,7 +165,7 @@ impl Link {
         });
         Box::pin(async move {
             let to = owner.ok_or(TxnError::NotCoordinator)?;
-            match link.call(to, &request, PEER_WAIT).await {
+            match link.call(to, &request, PEER_TIMEOUT).await {
                 Ok(Response::Failed(error)) => Err(error),
                 response => {
                     (response.ok().and_then(expected)).ok_or(TxnError::CoordinatorNotAvailable)
@@ -187,10 +187,10 @@ impl Peers for Link {
         &self,
         id: &str,
         session: Session,
-        asked: &[Named],
+        partitions: &[RequestedPartition],
     ) -> BoxFuture<'static, Result<Verified, TxnError>> {
-        let request = |txn| Request::VerifyPartitions(txn, asked.to_vec());
-        self.ask((id, session, None), request, |response| match response {
+        let request = |txn| Request::VerifyPartitions(txn, partitions.to_vec());
+        self.call_coordinator((id, session, None), request, |response| match response {
             Response::Verified(verified) => Some(verified),
             _ => None,
         })
@@ -200,11 +200,11 @@ impl Peers for Link {
         &self,
         id: &str,
         session: Session,
-        asked: &[Named],
+        partitions: &[RequestedPartition],
         client: Option<&Client>,
     ) -> BoxFuture<'static, Result<Added, TxnError>> {
-        let request = |txn| Request::AddPartitions(txn, asked.to_vec());
-        self.ask((id, session, client), request, added)
+        let request = |txn| Request::AddPartitions(txn, partitions.to_vec());
+        self.call_coordinator((id, session, client), request, added)
     }
 
     fn verify_group(
@@ -214,7 +214,7 @@ impl Peers for Link {
         group: &str,
     ) -> BoxFuture<'static, Result<Option<u64>, TxnError>> {
         let request = |txn| Request::VerifyGroup(txn, group.into());
-        self.ask((id, session, None), request, |response| match response {
+        self.call_coordinator((id, session, None), request, |response| match response {
             Response::InTxn(txn_seq) => Some(txn_seq),
             _ => None,
         })
@@ -228,17 +228,17 @@ impl Peers for Link {
         client: Option<&Client>,
     ) -> BoxFuture<'static, Result<Added, TxnError>> {
         let request = |txn| Request::AddGroup(txn, group.clone());
-        self.ask((id, session, client), request, added)
+        self.call_coordinator((id, session, client), request, added)
     }
 
     /// The slots of a broker that does not respond are missing from the result.
     fn undecided(
         &self,
         producers: &BTreeSet<ProducerId>,
-    ) -> BoxFuture<'static, Result<Undecided, TxnError>> {
+    ) -> BoxFuture<'static, Result<PendingMarkerReport, TxnError>> {
         let (link, request) = (self.clone(), Request::Undecided(producers.clone()));
         Box::pin(async move {
-            let mut all = Undecided::default();
+            let mut all = PendingMarkerReport::default();
             for (_, response) in link.call_all(&request).await {
                 if let Ok(Response::Undecided(found)) = response {
                     all = all.and(found);

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use coordinator::machine::txn::{Transition, TxnState};
 use coordinator::service::txns::HistorySink;
 use coordinator::volume::format::HistoryLine;
-use coordinator::volume::layout::{Place, history_dir};
+use coordinator::volume::layout::{StateFile, history_dir};
 use parking_lot::Mutex;
 use store_adapter::ids::OwnerEpoch;
 use store_adapter::runtime::Env;
@@ -30,7 +30,7 @@ const QUEUE_MAX: usize = 4096;
 const QUEUE_NAMES_MAX: usize = 1 << 18;
 /// The time between batches of writes under load. A thread wake-up and a write for each transition
 /// would cost a fifteenth of the broker's CPU time.
-const ROUND_INTERVAL: Duration = Duration::from_millis(50);
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// Burst allowance, so that a quiet broker writes each transition immediately.
 const BURST: Duration = Duration::from_secs(5);
 /// Size at which a file is rolled.
@@ -59,11 +59,11 @@ struct Record {
     slot: u32,
     event: Arc<Event>,
     /// Its share of [`QUEUE_NAMES_MAX`], released after the write.
-    room: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
 #[derive(Debug)]
-enum Order {
+enum Command {
     Record(Record),
     Read(u32, Arc<str>, oneshot::Sender<Result<HistoryRead, String>>),
     /// The sender is dropped when everything before it is written.
@@ -73,9 +73,9 @@ enum Order {
 /// A handle to the history log. Dropping it ends the I/O task.
 #[derive(Debug)]
 pub struct History {
-    orders: mpsc::Sender<Order>,
+    commands: mpsc::Sender<Command>,
     /// Enforces [`QUEUE_NAMES_MAX`].
-    room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
     owned: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
     counters: Arc<HistoryCounters>,
     pub(crate) activity: Arc<Activity>,
@@ -84,10 +84,10 @@ pub struct History {
 impl History {
     /// Starts the history writer for the slots that this broker owns.
     pub fn start(env: &Env, volume: Arc<dyn Volume>, owned: Vec<(u32, OwnerEpoch)>) -> Arc<Self> {
-        let (orders, queue) = mpsc::channel(QUEUE_MAX);
+        let (commands, queue) = mpsc::channel(QUEUE_MAX);
         let counters = Arc::new(HistoryCounters::default());
         let owned = Arc::new(Mutex::new(BTreeMap::from_iter(owned)));
-        let keeper = Keeper {
+        let worker = Worker {
             env: env.clone(),
             volume,
             owned: Arc::clone(&owned),
@@ -95,11 +95,11 @@ impl History {
             paused: None,
             counters: Arc::clone(&counters),
         };
-        let task = Box::pin(keeper.run(queue));
+        let task = Box::pin(worker.run(queue));
         drop(env.runtime.spawn_io("txn-history", task));
         Arc::new(Self {
-            orders,
-            room: Arc::new(Semaphore::new(QUEUE_NAMES_MAX)),
+            commands,
+            budget: Arc::new(Semaphore::new(QUEUE_NAMES_MAX)),
             owned,
             counters,
             activity: Arc::new(Activity::new(env.clock.wall_ms())),
@@ -120,7 +120,7 @@ impl History {
     /// Waits until the queued transitions are written.
     pub(crate) async fn flushed(&self) {
         let (done, dropped) = oneshot::channel();
-        if self.orders.send(Order::Flush(done)).await.is_ok() {
+        if self.commands.send(Command::Flush(done)).await.is_ok() {
             dropped.await.unwrap_or_default();
         }
     }
@@ -130,11 +130,11 @@ impl History {
     /// # Errors
     /// If the directory cannot be read, or the broker is shutting down.
     pub async fn read(&self, slot: u32, id: &str) -> Result<HistoryRead, String> {
-        let (reply, answer) = oneshot::channel();
-        let order = Order::Read(slot, id.into(), reply);
+        let (reply, response) = oneshot::channel();
+        let command = Command::Read(slot, id.into(), reply);
         let stopped = || "the broker is shutting down".to_owned();
-        self.orders.send(order).await.map_err(|_| stopped())?;
-        answer.await.unwrap_or_else(|_| Err(stopped()))
+        self.commands.send(command).await.map_err(|_| stopped())?;
+        response.await.unwrap_or_else(|_| Err(stopped()))
     }
 }
 
@@ -152,10 +152,14 @@ impl HistorySink for History {
         });
         self.activity.record(Arc::clone(&event));
         let names = u32::try_from(event.names.min(QUEUE_NAMES_MAX)).unwrap_or(u32::MAX);
-        let sent = match Arc::clone(&self.room).try_acquire_many_owned(names) {
-            Ok(room) => {
-                let record = Record { slot, event, room };
-                self.orders.try_send(Order::Record(record)).is_ok()
+        let sent = match Arc::clone(&self.budget).try_acquire_many_owned(names) {
+            Ok(permit) => {
+                let record = Record {
+                    slot,
+                    event,
+                    permit,
+                };
+                self.commands.try_send(Command::Record(record)).is_ok()
             }
             Err(_) => false,
         };
@@ -177,7 +181,7 @@ fn names(transition: &Transition) -> usize {
 
 /// A slot's active file.
 #[derive(Debug)]
-struct Open {
+struct ActiveFile {
     file: Arc<dyn VolumeFile>,
     epoch: OwnerEpoch,
     seq: u64,
@@ -186,57 +190,66 @@ struct Open {
 
 /// The I/O task that writes and reads history files.
 #[derive(Debug)]
-struct Keeper {
+struct Worker {
     env: Env,
     volume: Arc<dyn Volume>,
     owned: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
     /// The active file of each slot.
-    open: BTreeMap<u32, Open>,
+    open: BTreeMap<u32, ActiveFile>,
     /// When writes resume after a failure, by the monotonic clock.
     paused: Option<Duration>,
     counters: Arc<HistoryCounters>,
 }
 
-impl Keeper {
-    async fn run(mut self, mut queue: mpsc::Receiver<Order>) {
+impl Worker {
+    async fn run(mut self, mut queue: mpsc::Receiver<Command>) {
         let mut next = None;
         // Each batch adds its interval. Batches wait once this is over `BURST` ahead of the clock.
         let mut due = Duration::ZERO;
         loop {
             let first = match next.take() {
-                Some(order) => Some(order),
+                Some(command) => Some(command),
                 None => queue.recv().await,
             };
             match first {
                 None => return,
-                Some(Order::Flush(done)) => drop(done),
-                Some(Order::Read(slot, id, reply)) => {
+                Some(Command::Flush(done)) => drop(done),
+                Some(Command::Read(slot, id, reply)) => {
                     // The read ended a batch early. The rest of that batch does not wait again.
-                    due = due.saturating_sub(ROUND_INTERVAL);
+                    due = due.saturating_sub(BATCH_INTERVAL);
                     let read = self.read(slot, &id).await;
                     if reply.send(read.map_err(|error| error.to_string())).is_err() {
                         tracing::trace!("transaction history request was canceled");
                     }
                 }
-                Some(Order::Record(first)) => {
+                Some(Command::Record(first)) => {
                     let now = self.env.clock.monotonic();
-                    due = due.max(now) + ROUND_INTERVAL;
+                    due = due.max(now) + BATCH_INTERVAL;
                     if let Some(early) = due.checked_sub(now + BURST) {
                         self.env.clock.sleep(early).await;
                     }
-                    next = self.round(first, &mut queue).await;
+                    next = self.write_batch(first, &mut queue).await;
                 }
             }
         }
     }
 
     /// Writes the queued transitions as one batch. Returns the read or flush that ended it, if any.
-    async fn round(&mut self, first: Record, queue: &mut mpsc::Receiver<Order>) -> Option<Order> {
+    async fn write_batch(
+        &mut self,
+        first: Record,
+        queue: &mut mpsc::Receiver<Command>,
+    ) -> Option<Command> {
         let mut lines: BTreeMap<u32, Vec<Bytes>> = BTreeMap::new();
         let mut taken = Some(first);
         let mut next = None;
-        let mut rooms = Vec::new();
-        while let Some(Record { slot, event, room }) = taken.take() {
+        let mut permits = Vec::new();
+        while let Some(Record {
+            slot,
+            event,
+            permit,
+        }) = taken.take()
+        {
             let id = &event.id;
             match HistoryLine::of(id, &event.transition).encode() {
                 Ok(line) => lines.entry(slot).or_default().push(line.into()),
@@ -245,10 +258,10 @@ impl Keeper {
                     self.counters.failed.fetch_add(1, Ordering::Relaxed);
                 }
             }
-            rooms.push(room);
-            if rooms.len() < QUEUE_MAX {
+            permits.push(permit);
+            if permits.len() < QUEUE_MAX {
                 match queue.try_recv() {
-                    Ok(Order::Record(record)) => taken = Some(record),
+                    Ok(Command::Record(record)) => taken = Some(record),
                     Ok(other) => next = Some(other),
                     Err(_) => {}
                 }
@@ -287,9 +300,9 @@ impl Keeper {
 
     async fn append(&mut self, slot: u32, lines: &[Bytes]) -> Result<(), VolumeError> {
         let epoch = self.owned.lock().get(&slot).copied();
-        let full = |open: &Open| open.len >= FILE_BYTES_MAX || Some(open.epoch) != epoch;
+        let full = |open: &ActiveFile| open.len >= FILE_BYTES_MAX || Some(open.epoch) != epoch;
         if self.open.get(&slot).is_none_or(full) {
-            self.begin(slot).await?;
+            self.roll(slot).await?;
         }
         let Some(open) = self.open.get_mut(&slot) else {
             return Ok(());
@@ -301,14 +314,14 @@ impl Keeper {
     }
 
     /// Starts a slot's next file, and removes the oldest ones.
-    async fn begin(&mut self, slot: u32) -> Result<(), VolumeError> {
+    async fn roll(&mut self, slot: u32) -> Result<(), VolumeError> {
         let Some(epoch) = self.owned.lock().get(&slot).copied() else {
             return Ok(());
         };
         self.volume.create_dir_all(&history_dir(slot)).await?;
         let mut seq = self.open.get(&slot).map_or(0, |open| open.seq + 1);
         let file = loop {
-            let path = Place::TxnHistory(slot, epoch, seq).path();
+            let path = StateFile::TxnHistory(slot, epoch, seq).path();
             match self.volume.create_new(&path).await {
                 Ok(file) => break file,
                 // An earlier attempt may have created it despite returning an error.
@@ -318,7 +331,7 @@ impl Keeper {
         };
         self.open.insert(
             slot,
-            Open {
+            ActiveFile {
                 file,
                 epoch,
                 seq,
@@ -354,13 +367,14 @@ impl Keeper {
         };
         let mut files: Vec<_> = names
             .iter()
-            .filter_map(|entry| match Place::parse(&dir.join(&entry.name)) {
-                Some(Place::TxnHistory(_, epoch, seq)) => Some((epoch, seq)),
+            .filter_map(|entry| match StateFile::parse(&dir.join(&entry.name)) {
+                Some(StateFile::TxnHistory(_, epoch, seq)) => Some((epoch, seq)),
                 _ => None,
             })
             .collect();
         files.sort_unstable();
-        let path = |(epoch, seq): &(OwnerEpoch, u64)| Place::TxnHistory(slot, *epoch, *seq).path();
+        let path =
+            |(epoch, seq): &(OwnerEpoch, u64)| StateFile::TxnHistory(slot, *epoch, *seq).path();
         Ok(files.iter().map(path).collect())
     }
 

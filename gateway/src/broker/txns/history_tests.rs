@@ -38,7 +38,7 @@ async fn read(history: &History, id: &str) -> (Vec<u64>, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_recorded_is_read_by_id_over_restarts() {
+async fn history_is_read_by_id_across_restarts() {
     let volume = MemoryVolume::new();
     let first = start(&volume, 1);
     assert_eq!(read(&first, "tx").await, (vec![], 0));
@@ -49,7 +49,7 @@ async fn what_is_recorded_is_read_by_id_over_restarts() {
     assert_eq!(read(&first, "a/b: \u{1f980}\n\"").await, (vec![2], 0));
     drop(first);
     // A torn write at the end of a file loses only its own line.
-    let torn = Place::TxnHistory(SLOT, "1.1".parse().unwrap(), 0).path();
+    let torn = StateFile::TxnHistory(SLOT, "1.1".parse().unwrap(), 0).path();
     let file = volume.open_write(&torn).await.unwrap();
     let size = file.size().await.unwrap();
     let half = [Bytes::from_static(b"{\"ts\":5,\"transac")];
@@ -73,8 +73,8 @@ async fn a_slot_keeps_its_newest_files_only() {
     let (seqs, unreadable) = read(&history, "tx").await;
     assert_eq!((seqs.last(), unreadable), (Some(&40), 0));
     assert!(seqs.len() < 12, "{} are kept", seqs.len());
-    let is_whole = seqs.windows(2).all(|pair| pair[0] + 1 == pair[1]);
-    assert!(is_whole, "{seqs:?}");
+    let is_contiguous = seqs.windows(2).all(|pair| pair[0] + 1 == pair[1]);
+    assert!(is_contiguous, "{seqs:?}");
     for instance in 2..90 {
         let history = start(&volume, instance);
         history.record(SLOT, "tx", &transition(instance, "a"));
@@ -100,7 +100,7 @@ impl StepHook for Full {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_volume_does_not_take_is_counted_and_stops_nobody() {
+async fn failed_writes_are_counted_and_do_not_block_reads() {
     let volume = MemoryVolume::new();
     let full = volume.mount(Arc::new(Full), None);
     let history = start(&full, 1);
@@ -150,7 +150,7 @@ async fn a_full_queue_drops_and_counts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_that_grows_pushes_nobody_out() {
+async fn adding_partitions_does_not_evict_other_history() {
     let volume = MemoryVolume::new();
     let history = start(&volume, 1);
     history.record(SLOT, "other", &transition(1, "a"));
@@ -212,7 +212,7 @@ async fn under_load_transitions_share_writes_and_a_flush_waits_for_them() {
         clock.sleep(Duration::from_millis(1)).await;
     }
     history.flushed().await;
-    let allowed = (BURST + clock.monotonic()).div_duration_f64(ROUND_INTERVAL) + 1.0;
+    let allowed = (BURST + clock.monotonic()).div_duration_f64(BATCH_INTERVAL) + 1.0;
     let writes = u32::try_from(writes.0.load(Ordering::Relaxed)).unwrap();
     assert!(f64::from(writes) <= allowed, "{writes} of {allowed}");
     let found = read(&start(&volume, 2), "tx").await;

@@ -45,7 +45,7 @@ struct Rule {
 }
 
 impl Rule {
-    fn holds(&self, pid: ProducerId) -> bool {
+    fn applies_to(&self, pid: ProducerId) -> bool {
         self.hold.transactional_id.is_none() || self.pids.contains(&pid)
     }
 }
@@ -129,7 +129,7 @@ impl Holds {
     }
 
     /// Extends the holds on a transactional ID to its producer ID `pid`.
-    fn learn(&self, transactional_id: &str, pid: ProducerId) {
+    fn track_producer(&self, transactional_id: &str, pid: ProducerId) {
         let mut rules = self.rules.lock();
         for rule in rules.by_number.values_mut() {
             if rule.hold.transactional_id.as_deref() == Some(transactional_id) {
@@ -139,22 +139,25 @@ impl Holds {
     }
 
     /// The first hold that applies to `pid`. With `count`, increments its counter.
-    fn meets(&self, pid: ProducerId, count: bool) -> Option<u64> {
+    fn matching_hold(&self, pid: ProducerId, count: bool) -> Option<u64> {
         let mut rules = self.rules.lock();
-        let rule = rules.by_number.values_mut().find(|rule| rule.holds(pid))?;
+        let rule = rules
+            .by_number
+            .values_mut()
+            .find(|rule| rule.applies_to(pid))?;
         rule.hold.orders += u64::from(count);
         Some(rule.hold.number)
     }
 
     /// Waits until no hold applies to `pid`, or fails after [`WAIT`].
-    async fn pass(&self, pid: ProducerId) -> Result<(), PortError> {
-        if self.meets(pid, true).is_none() {
+    async fn wait_for_release(&self, pid: ProducerId) -> Result<(), PortError> {
+        if self.matching_hold(pid, true).is_none() {
             return Ok(());
         }
         let mut released = self.released.subscribe();
-        let late = self.env.clock.sleep(WAIT);
+        let timeout = self.env.clock.sleep(WAIT);
         let free = async {
-            while self.meets(pid, false).is_some() {
+            while self.matching_hold(pid, false).is_some() {
                 // Cannot fail: `self` owns the sender.
                 released.changed().await.unwrap_or_default();
             }
@@ -162,7 +165,7 @@ impl Holds {
         tokio::select! {
             biased;
             () = free => Ok(()),
-            () = late => Err(PortError("an injected fault is holding the markers".to_owned())),
+            () = timeout => Err(PortError("an injected fault is holding the markers".to_owned())),
         }
     }
 }
@@ -172,10 +175,10 @@ impl Holds {
 struct Held<P: ?Sized>(Arc<Holds>, Arc<P>);
 
 impl MarkerSink for Held<dyn MarkerSink> {
-    fn write(&self, order: Dispatch, coordinator_epoch: i32) -> Done<'_> {
+    fn write(&self, dispatch: Dispatch, coordinator_epoch: i32) -> Done<'_> {
         Box::pin(async move {
-            self.0.pass(order.pid).await?;
-            self.1.write(order, coordinator_epoch).await
+            self.0.wait_for_release(dispatch.pid).await?;
+            self.1.write(dispatch, coordinator_epoch).await
         })
     }
 }
@@ -183,7 +186,7 @@ impl MarkerSink for Held<dyn MarkerSink> {
 impl GroupDecisions for Held<dyn GroupDecisions> {
     fn decide(&self, groups: Groups, end: TxnEnd) -> Done<'_> {
         Box::pin(async move {
-            self.0.pass(end.producer_id).await?;
+            self.0.wait_for_release(end.producer_id).await?;
             self.1.decide(groups, end).await
         })
     }
@@ -197,7 +200,9 @@ impl MarkerQueue for Held<dyn MarkerQueue> {
         entry: MarkerQueueFile,
     ) -> Done<'_> {
         Box::pin(async move {
-            self.0.pass(ProducerId(entry.producer_id)).await?;
+            self.0
+                .wait_for_release(ProducerId(entry.producer_id))
+                .await?;
             self.1.enqueue(to, record_epoch, entry).await
         })
     }
@@ -206,7 +211,7 @@ impl MarkerQueue for Held<dyn MarkerQueue> {
 impl HistorySink for Held<dyn HistorySink> {
     fn record(&self, slot: u32, transactional_id: &str, transition: &Transition) {
         // This runs before the transition's effects, so the hold applies to them.
-        self.0.learn(transactional_id, transition.pid);
+        self.0.track_producer(transactional_id, transition.pid);
         self.1.record(slot, transactional_id, transition);
     }
 
@@ -220,23 +225,23 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn held_orders_wait_for_their_release_and_others_pass() {
+    async fn hold_blocks_only_matching_producers_until_released() {
         let holds = Holds::new(&Env::real());
         let (mine, other) = (ProducerId(1), ProducerId(2));
         let hold = holds.add(Some("tx"), None).unwrap();
-        assert_eq!(holds.pass(mine).await, Ok(()));
-        holds.learn("tx", mine);
-        holds.learn("ty", other);
-        assert_eq!(holds.pass(other).await, Ok(()));
-        assert!(holds.pass(mine).await.is_err());
-        let (waited, found) = tokio::join!(holds.pass(mine), async {
+        assert_eq!(holds.wait_for_release(mine).await, Ok(()));
+        holds.track_producer("tx", mine);
+        holds.track_producer("ty", other);
+        assert_eq!(holds.wait_for_release(other).await, Ok(()));
+        assert!(holds.wait_for_release(mine).await.is_err());
+        let (waited, found) = tokio::join!(holds.wait_for_release(mine), async {
             tokio::task::yield_now().await;
             holds.release(hold.number)
         });
         assert_eq!((waited, found), (Ok(()), true));
         assert!(!holds.release(hold.number));
         let all = holds.add(None, None).unwrap();
-        assert!(holds.pass(other).await.is_err());
+        assert!(holds.wait_for_release(other).await.is_err());
         let listed = holds.list();
         assert_eq!((listed.len(), listed[0].orders), (1, 1));
         assert!(holds.release(all.number) && holds.list().is_empty());

@@ -58,11 +58,11 @@ impl LocalMarkers {
             }
         }
         // Queue all markers before awaiting any, so that they share group commits.
-        let ordered = led.into_iter().map(|partition| {
+        let queued = led.into_iter().map(|partition| {
             let ticket = partition.append_marker(marker);
             (partition, ticket)
         });
-        for (partition, ticket) in ordered.collect::<Vec<_>>() {
+        for (partition, ticket) in queued.collect::<Vec<_>>() {
             let Err(error) = ticket.outcome().await else {
                 continue;
             };
@@ -86,16 +86,16 @@ impl LocalMarkers {
 }
 
 impl MarkerSink for LocalMarkers {
-    fn write(&self, order: Dispatch, coordinator_epoch: i32) -> Done<'_> {
+    fn write(&self, dispatch: Dispatch, coordinator_epoch: i32) -> Done<'_> {
         let marker = Marker {
-            producer_id: order.pid,
-            producer_epoch: order.marker_epoch,
-            commit: order.commit,
+            producer_id: dispatch.pid,
+            producer_epoch: dispatch.marker_epoch,
+            commit: dispatch.commit,
             coordinator_epoch,
-            txn_seq: Some(order.txn_seq),
+            txn_seq: Some(dispatch.txn_seq),
         };
         Box::pin(async move {
-            self.write_to(&order.partitions, &order.topic_ids, marker)
+            self.write_to(&dispatch.partitions, &dispatch.topic_ids, marker)
                 .await
         })
     }

@@ -5,8 +5,8 @@ pub(crate) mod activity;
 pub(crate) mod hints;
 pub mod history;
 pub mod hold;
-mod homes;
 mod markers;
+mod owner_lookup;
 mod passes;
 mod queue;
 mod verify;
@@ -17,12 +17,18 @@ use coordinator::service::fences::Fences;
 use coordinator::service::producer_ids::ProducerIds;
 use coordinator::service::txns::{HistorySink, TxnPorts};
 
-pub use self::homes::NodeHomes;
 pub use self::markers::LocalMarkers;
+pub use self::owner_lookup::NodeOwnerLookup;
 pub(crate) use self::passes::spawn;
 pub use self::passes::start_passes;
 pub use self::queue::QueuePasses;
-pub(crate) use self::verify::{Candidate, Looked, Question, Unverified, Verification, look};
+pub(crate) use self::verify::{
+    Candidate, Precheck, Verification, VerifyError, VerifyRequest, precheck,
+};
+
+// Released names.
+#[doc(hidden)]
+pub use self::NodeOwnerLookup as NodeHomes;
 
 /// Builds the interfaces through which the transaction coordinator acts on this broker.
 pub fn ports(

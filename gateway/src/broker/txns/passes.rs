@@ -22,13 +22,13 @@ use crate::broker::Broker;
 use crate::broker::link::message::Hint;
 
 /// Transactional IDs that one pass processes concurrently.
-const AT_ONCE: usize = 64;
+const CONCURRENCY: usize = 64;
 /// If no ID finishes for this long, the pass leaves the running ones in the background.
-const PATIENCE: Duration = Duration::from_secs(2);
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Base of the reconcile backoff, which doubles before each wait, including the first.
-const AGAIN: Duration = Duration::from_millis(25);
+const BACKOFF_BASE: Duration = Duration::from_millis(25);
 /// Maximum reconcile backoff while slots are loading.
-const LOADING_MAX: Duration = Duration::from_millis(400);
+const LOADING_BACKOFF_MAX: Duration = Duration::from_millis(400);
 
 /// Interval between pings to other brokers.
 const PING: Duration = Duration::from_secs(2);
@@ -63,24 +63,24 @@ pub fn start_passes(broker: &Arc<Broker>, queues: QueuePasses) {
     );
     every(broker, "ping", by_clock(PING), ping);
     let poll = |wake: &Arc<Notify>| (config.txn_poll_interval, wake.clone());
-    every(broker, "txn-fences", poll(&wakes.fences), fences);
+    every(broker, "txn-fences", poll(&wakes.fences), poll_fences);
     let (polled, busy) = (queues.clone(), Busy::default());
     every(broker, "txn-settle", poll(&wakes.settle), move |broker| {
-        settle(broker, polled.clone(), busy.clone())
+        poll_confirmations(broker, polled.clone(), busy.clone())
     });
     let polled = queues.clone();
     every(broker, "txn-receive", poll(&wakes.receive), move |broker| {
         receive(broker, polled.clone())
     });
     let interval = config.txn_reconcile_interval;
-    let work = reconciles(Arc::downgrade(broker), interval, queues);
+    let work = reconcile_loop(Arc::downgrade(broker), interval, queues);
     drop(spawn(broker, "txn-reconcile", work));
 }
 
 /// Completes prepared transactions: immediately at startup, since no client may retry them, and
 /// then with backoff while any remain.
-async fn reconciles(broker: Weak<Broker>, interval: Duration, queues: QueuePasses) {
-    let (mut loading, mut pause) = (true, AGAIN);
+async fn reconcile_loop(broker: Weak<Broker>, interval: Duration, queues: QueuePasses) {
+    let (mut loading, mut backoff) = (true, BACKOFF_BASE);
     let (mut next_sweep, busy) = (None, Busy::default());
     while let Some(broker) = broker.upgrade() {
         let clock = broker.env().clock.clone();
@@ -95,13 +95,17 @@ async fn reconciles(broker: Weak<Broker>, interval: Duration, queues: QueuePasse
                 tracing::warn!(%error, "failed to clean up marker queues");
             }
         }
-        let left = !broker.txns().unfinished().is_empty();
-        pause = match (loading, left) {
-            (true, _) => (pause * 2).min(LOADING_MAX).min(interval),
-            (false, true) => (pause * 2).min(interval),
-            (false, false) => AGAIN,
+        let has_unfinished = !broker.txns().unfinished().is_empty();
+        backoff = match (loading, has_unfinished) {
+            (true, _) => (backoff * 2).min(LOADING_BACKOFF_MAX).min(interval),
+            (false, true) => (backoff * 2).min(interval),
+            (false, false) => BACKOFF_BASE,
         };
-        let wait = if loading || left { pause } else { interval };
+        let wait = if loading || has_unfinished {
+            backoff
+        } else {
+            interval
+        };
         let (reread, wake) = (broker.txns().reread(), broker.wakes().reconcile.clone());
         drop(broker);
         tokio::select! {
@@ -146,7 +150,7 @@ fn every<F>(
 {
     let weak: Weak<Broker> = Arc::downgrade(broker);
     let clock = broker.env().clock.clone();
-    let turns = spawn(broker, name, async move {
+    let task = spawn(broker, name, async move {
         loop {
             tokio::select! {
                 biased;
@@ -159,7 +163,7 @@ fn every<F>(
             pass(broker).await;
         }
     });
-    drop(turns);
+    drop(task);
 }
 
 fn note_poll(broker: &Broker, kind: &'static str) {
@@ -176,7 +180,7 @@ async fn ping(broker: Arc<Broker>) {
 /// Aborts transactions that have exceeded their timeout.
 async fn reap(broker: Arc<Broker>, busy: Busy) {
     let overdue = broker.txns().overdue(broker.env().clock.wall_ms());
-    each(&broker, &busy, overdue, |txns, id| async move {
+    for_each_id(&broker, &busy, overdue, |txns, id| async move {
         match txns.reap(&id).await {
             Ok(true) => tracing::info!(%id, "aborted a timed-out transaction"),
             // Its client ended it first.
@@ -192,7 +196,7 @@ async fn reap(broker: Arc<Broker>, busy: Busy) {
 /// Completes prepared transactions, and flushes the completed states to their slot files.
 async fn reconcile(broker: &Arc<Broker>, busy: &Busy) {
     let txns = broker.txns();
-    each(broker, busy, txns.unfinished(), |txns, id| async move {
+    for_each_id(broker, busy, txns.unfinished(), |txns, id| async move {
         if let Err(error) = txns.reconcile(&id).await {
             tracing::debug!(%id, %error, "failed to complete a prepared transaction; retrying");
         }
@@ -204,7 +208,7 @@ async fn reconcile(broker: &Arc<Broker>, busy: &Busy) {
 /// Removes expired transactional IDs.
 async fn expire(broker: Arc<Broker>, busy: Busy) {
     let expired = broker.txns().expired(broker.env().clock.wall_ms());
-    each(&broker, &busy, expired, |txns, id| async move {
+    for_each_id(&broker, &busy, expired, |txns, id| async move {
         if let Err(error) = txns.expire(&id).await {
             tracing::debug!(%id, %error, "failed to remove an expired transactional id; retrying");
         }
@@ -213,7 +217,7 @@ async fn expire(broker: Arc<Broker>, busy: Busy) {
 }
 
 /// Polls for producer epochs that other brokers have fenced.
-async fn fences(broker: Arc<Broker>) {
+async fn poll_fences(broker: Arc<Broker>) {
     let uses = Arc::new(broker.txns().clone());
     match broker.fences().poll(uses).await {
         Ok(()) => note_poll(&broker, FENCES),
@@ -222,12 +226,12 @@ async fn fences(broker: Arc<Broker>) {
 }
 
 /// Polls for acknowledgments of the markers queued for other brokers.
-async fn settle(broker: Arc<Broker>, queues: QueuePasses, busy: Busy) {
-    each(&broker, &busy, broker.txns().owed(), |txns, id| {
-        let (queues, homes) = (queues.queues.clone(), queues.homes.clone());
+async fn poll_confirmations(broker: Arc<Broker>, queues: QueuePasses, busy: Busy) {
+    for_each_id(&broker, &busy, broker.txns().owed(), |txns, id| {
+        let (queues, owners) = (queues.queues.clone(), queues.homes.clone());
         async move {
-            let own = homes.broker();
-            let settled = queues.settle(&txns, &id, own, |topic| homes.is_deleted(topic));
+            let own = owners.broker();
+            let settled = queues.settle(&txns, &id, own, |topic| owners.is_deleted(topic));
             settled.await;
         }
     })
@@ -238,7 +242,7 @@ async fn settle(broker: Arc<Broker>, queues: QueuePasses, busy: Busy) {
 /// Polls for markers that other brokers queued for this one. Each producer gets its own task, so a
 /// stalled partition does not block other producers.
 async fn receive(broker: Arc<Broker>, queues: QueuePasses) {
-    let (link, again) = (
+    let (link, wake) = (
         broker.cluster_link().cloned(),
         broker.wakes().receive.clone(),
     );
@@ -248,7 +252,7 @@ async fn receive(broker: Arc<Broker>, queues: QueuePasses) {
             link.hint(owner.broker, Hint::Done);
         }
         // A pass may have skipped the producer's next entry meanwhile.
-        again.notify_one();
+        wake.notify_one();
     };
     match queues.receive_then(done).await {
         Ok(received) => {
@@ -263,7 +267,7 @@ async fn receive(broker: Arc<Broker>, queues: QueuePasses) {
 
 /// Runs `work` for each ID, with bounded concurrency. A slow ID continues in the background, and
 /// later runs skip it until it finishes.
-async fn each<F>(
+async fn for_each_id<F>(
     broker: &Arc<Broker>,
     busy: &Busy,
     ids: Vec<Arc<str>>,
@@ -275,7 +279,7 @@ async fn each<F>(
     let mut ids = ids.into_iter();
     let mut running = FuturesUnordered::new();
     loop {
-        while running.len() < AT_ONCE
+        while running.len() < CONCURRENCY
             && let Some(id) = ids.next()
         {
             if !busy.lock().insert(id.clone()) {
@@ -294,7 +298,7 @@ async fn each<F>(
                     return;
                 }
             }
-            () = clock.sleep(PATIENCE) => running.clear(),
+            () = clock.sleep(STALL_TIMEOUT) => running.clear(),
         }
     }
 }

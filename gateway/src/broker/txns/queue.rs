@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinator::machine::group::offsets::{TxnEnd, TxnNumber};
-use coordinator::machine::txn::{Groups, Home, TopicIds, TopicPartitions};
+use coordinator::machine::txn::{Destination, Groups, TopicIds, TopicPartitions};
 use coordinator::service::groups::Offsets;
-use coordinator::service::marker_queue::{MarkerQueues, QueueFileError, Received};
-use coordinator::service::txns::{GroupDecisions, Homes, PortError};
+use coordinator::service::marker_queue::{MarkerQueues, QueueFileError, ReceivedEntry};
+use coordinator::service::txns::{GroupDecisions, OwnerLookup, PortError};
 use parking_lot::Mutex;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 use store_adapter::runtime::BoxFuture;
 
-use super::{LocalMarkers, NodeHomes};
+use super::{LocalMarkers, NodeOwnerLookup};
 use crate::partition::Marker;
 
 /// Maximum producers whose entries are applied concurrently.
@@ -24,7 +24,7 @@ pub struct QueuePasses {
     /// The queue files.
     pub queues: MarkerQueues,
     /// Finds the owners of partitions and groups.
-    pub homes: Arc<NodeHomes>,
+    pub homes: Arc<NodeOwnerLookup>,
     /// Writes markers to local partitions.
     pub markers: Arc<LocalMarkers>,
     /// Offsets of local groups.
@@ -40,7 +40,7 @@ struct Share {
     ids: TopicIds,
     groups: Groups,
     /// Whether another part belongs to another broker, or has no known owner.
-    rest: bool,
+    has_remainder: bool,
 }
 
 impl QueuePasses {
@@ -64,26 +64,29 @@ impl QueuePasses {
     ) -> Result<Vec<BoxFuture<'static, ()>>, QueueFileError> {
         let received = self.queues.received().await?;
         let mut works: Vec<BoxFuture<'static, ()>> = Vec::new();
-        for of_one in received.chunk_by(|one, next| one.pid == next.pid) {
-            let Some(pid) = of_one.first().map(|one| one.pid) else {
+        for entries in received.chunk_by(|one, next| one.pid == next.pid) {
+            let Some(pid) = entries.first().map(|one| one.pid) else {
                 continue;
             };
             let mut busy = self.busy.lock();
             if busy.len() < RECEIVED_MAX && busy.insert(pid) {
-                let work = self
-                    .clone()
-                    .carry_out_all(pid, of_one.to_vec(), done.clone());
+                let work = self.clone().apply_all(pid, entries.to_vec(), done.clone());
                 works.push(Box::pin(work));
             }
         }
         Ok(works)
     }
 
-    async fn carry_out_all(self, pid: ProducerId, entries: Vec<Received>, done: impl FnOnce(&str)) {
+    async fn apply_all(
+        self,
+        pid: ProducerId,
+        entries: Vec<ReceivedEntry>,
+        done: impl FnOnce(&str),
+    ) {
         let mut finished = None;
         for one in entries {
             let (pid, txn_seq) = (one.pid.0, one.file.txn_seq);
-            match self.carry_out(&one).await {
+            match self.apply(&one).await {
                 Ok(true) => match self.queues.done(&one).await {
                     Ok(()) => finished = Some(one.file.transactional_id),
                     Err(error) => {
@@ -110,7 +113,7 @@ impl QueuePasses {
         }
     }
 
-    async fn carry_out(&self, one: &Received) -> Result<bool, PortError> {
+    async fn apply(&self, one: &ReceivedEntry) -> Result<bool, PortError> {
         let share = self.share(one);
         let file = &one.file;
         let marker = Marker {
@@ -137,31 +140,33 @@ impl QueuePasses {
             };
             GroupDecisions::decide(&self.offsets, share.groups, end).await?;
         }
-        Ok(!share.rest)
+        Ok(!share.has_remainder)
     }
 
-    fn share(&self, one: &Received) -> Share {
+    fn share(&self, one: &ReceivedEntry) -> Share {
         let mut share = Share::default();
         for entry in &one.file.partitions {
             let topic: Arc<str> = entry.topic.as_str().into();
             let id = one.file.topic_ids.get(&entry.topic).copied();
             for partition in &entry.partitions {
                 match self.homes.partition(&topic, id, *partition) {
-                    Home::Here => {
+                    Destination::Here => {
                         let known = share.partitions.entry(topic.clone()).or_default();
                         known.insert(*partition);
                         share.ids.extend(id.map(|id| (topic.clone(), id)));
                     }
                     // A deleted topic needs no marker.
-                    Home::Deleted => {}
-                    Home::Broker(_) | Home::Unknown => share.rest = true,
+                    Destination::Deleted => {}
+                    Destination::Broker(_) | Destination::Unknown => share.has_remainder = true,
                 }
             }
         }
         for group in &one.file.groups {
             match self.homes.group(group) {
-                Home::Here => drop(share.groups.insert(group.as_str().into())),
-                Home::Broker(_) | Home::Deleted | Home::Unknown => share.rest = true,
+                Destination::Here => drop(share.groups.insert(group.as_str().into())),
+                Destination::Broker(_) | Destination::Deleted | Destination::Unknown => {
+                    share.has_remainder = true
+                }
             }
         }
         share

@@ -9,14 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::machine::txn::{
-    Added, Client, GATE_WAIT_MS, Named, Session, TopicPartitions, TxnError, Verified, partitions_of,
+    Added, Client, GATE_WAIT_MS, RequestedPartition, Session, TopicPartitions, TxnError, Verified,
+    partitions_of,
 };
 use store_adapter::batch::BatchHeader;
 use store_adapter::fault::{Fault, planted};
 
-use crate::broker::link::PEER_WAIT;
+use crate::broker::link::PEER_TIMEOUT;
 use crate::broker::{Broker, HostedTopic};
-use crate::partition::{Guard, Opening, Partition};
+use crate::partition::{Guard, Partition, TxnStart};
 use crate::protocol::api::RequestContext;
 
 /// First version of Produce whose batches add their partitions themselves (TV2).
@@ -24,22 +25,22 @@ const IMPLICIT_FROM: i16 = 12;
 
 /// Why verification failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unverified {
+pub(crate) enum VerifyError {
     /// Its partition is not in the open transaction.
     NotInTxn,
     /// The coordinator returned an error.
-    Refused(TxnError),
+    Rejected(TxnError),
     /// The coordinator did not respond in time.
-    Late,
+    TimedOut,
 }
 
-impl Unverified {
+impl VerifyError {
     /// Whether the error is retriable.
-    fn comes_again(self) -> bool {
+    fn is_retriable(self) -> bool {
         match self {
-            Self::Late => true,
+            Self::TimedOut => true,
             Self::NotInTxn => false,
-            Self::Refused(error) => matches!(
+            Self::Rejected(error) => matches!(
                 error,
                 TxnError::ConcurrentTransactions
                     | TxnError::CoordinatorLoading
@@ -68,73 +69,73 @@ pub(crate) enum Verification {
     /// result.
     Passed(Guard),
     /// The batch is rejected.
-    Failed(Unverified),
+    Failed(VerifyError),
 }
 
 impl Verification {
     /// The batch's permission to open a transaction on append.
-    pub(crate) fn opening(&self) -> Result<Opening<'_>, Unverified> {
+    pub(crate) fn opening(&self) -> Result<TxnStart<'_>, VerifyError> {
         match self {
-            Self::NotNeeded => Ok(Opening::None),
-            Self::Off => Ok(Opening::Unverified),
-            Self::Passed(guard) => Ok(Opening::Verified(guard)),
+            Self::NotNeeded => Ok(TxnStart::None),
+            Self::Off => Ok(TxnStart::Unverified),
+            Self::Passed(guard) => Ok(TxnStart::Verified(guard)),
             Self::Failed(why) => Err(*why),
         }
     }
 }
 
 /// The result of the local check of one request's transactional batches.
-pub(crate) enum Looked {
+pub(crate) enum Precheck {
     /// No coordinator request is needed. Holds one result per batch, in order.
-    Known(Vec<Verification>),
+    Resolved(Vec<Verification>),
     /// The coordinator must be queried.
-    Asks(Question),
+    NeedsCoordinator(VerifyRequest),
 }
 
 /// A pending verification request. Its guards are already registered.
-pub(crate) struct Question {
+pub(crate) struct VerifyRequest {
     candidates: Vec<Candidate>,
     guards: Vec<Option<Guard>>,
-    asked: Vec<Named>,
+    requested: Vec<RequestedPartition>,
     session: Session,
     implicit: bool,
 }
 
 /// Registers guards for one request's transactional batches, and determines which need the
 /// coordinator. All batches must have the same producer ID and epoch.
-pub(crate) fn look(broker: &Broker, version: i16, candidates: Vec<Candidate>) -> Looked {
+pub(crate) fn precheck(broker: &Broker, version: i16, candidates: Vec<Candidate>) -> Precheck {
     let implicit = version >= IMPLICIT_FROM;
     let off = !implicit && !broker.config().txn_partition_verification;
     let off = off || planted(Fault::NotVerified);
     let reuses = |one: &Candidate| one.partition.reuses_aborted(&one.header);
     if off && !candidates.iter().any(reuses) {
-        return Looked::Known(candidates.iter().map(|_| Verification::Off).collect());
+        return Precheck::Resolved(candidates.iter().map(|_| Verification::Off).collect());
     }
     let guards: Vec<Option<Guard>> = candidates
         .iter()
         .map(|one| one.partition.guard(&one.header, implicit))
         .collect();
-    let mut asked = Vec::new();
-    let asks = |guard: &Guard| needs_coordinator(guard, implicit);
+    let mut requested = Vec::new();
+    let must_query = |guard: &Guard| needs_coordinator(guard, implicit);
     let guarded = candidates.iter().zip(&guards);
-    for (one, _) in guarded.filter(|(_, guard)| guard.as_ref().is_some_and(asks)) {
-        asked.push(Named {
+    for (one, _) in guarded.filter(|(_, guard)| guard.as_ref().is_some_and(must_query)) {
+        requested.push(RequestedPartition {
             topic: one.topic.name.as_str().into(),
             topic_id: Some(one.topic.id),
-            partition: one.number(),
+            partition: one.partition_index(),
         });
     }
-    let Some(first) = candidates.first().filter(|_| !asked.is_empty()) else {
-        return Looked::Known(guards.into_iter().map(unasked).collect());
+    let Some(first) = candidates.first().filter(|_| !requested.is_empty()) else {
+        return Precheck::Resolved(guards.into_iter().map(resolve_locally).collect());
     };
     let session = Session {
         pid: first.header.producer_id,
         epoch: first.header.producer_epoch,
     };
-    Looked::Asks(Question {
+    Precheck::NeedsCoordinator(VerifyRequest {
         candidates,
         guards,
-        asked,
+        requested,
         session,
         implicit,
     })
@@ -146,41 +147,42 @@ fn needs_coordinator(guard: &Guard, implicit: bool) -> bool {
     !(implicit && guard.matches_aborted())
 }
 
-fn unasked(guard: Option<Guard>) -> Verification {
+fn resolve_locally(guard: Option<Guard>) -> Verification {
     guard.map_or(Verification::NotNeeded, Verification::Passed)
 }
 
-impl Question {
-    /// Queries the coordinator. Waits at most [`GATE_WAIT_MS`], or [`PEER_WAIT`] if it is remote.
-    pub(crate) async fn ask(
+impl VerifyRequest {
+    /// Queries the coordinator. Waits at most [`GATE_WAIT_MS`], or [`PEER_TIMEOUT`] if it is
+    /// remote.
+    pub(crate) async fn send(
         self,
         broker: &Broker,
         context: &RequestContext,
         transactional_id: &str,
     ) -> Vec<Verification> {
-        let patience = if broker.txns().coordinates(transactional_id) {
+        let timeout = if broker.txns().coordinates(transactional_id) {
             Duration::from_millis(GATE_WAIT_MS)
         } else {
-            PEER_WAIT
+            PEER_TIMEOUT
         };
-        let verified = self.verified(broker, context, transactional_id);
-        let verified = within(broker, patience, verified).await;
+        let verified = self.query_coordinator(broker, context, transactional_id);
+        let verified = with_timeout(broker, timeout, verified).await;
         let candidates = self.candidates.iter().zip(self.guards);
         let outcomes = candidates.map(|(one, guard)| {
             let mut guard = match guard {
                 Some(guard) if needs_coordinator(&guard, self.implicit) => guard,
-                other => return unasked(other),
+                other => return resolve_locally(other),
             };
             let why = match &verified {
                 Ok(verified) if !one.is_in(&verified.missing) => {
                     guard.approved_for(verified.txn_seq);
                     return Verification::Passed(guard);
                 }
-                Ok(_) => Unverified::NotInTxn,
+                Ok(_) => VerifyError::NotInTxn,
                 Err(why) => *why,
             };
-            if why.comes_again() {
-                one.partition.refuse_first(&one.header);
+            if why.is_retriable() {
+                one.partition.record_rejection(&one.header);
             } else if guard.matches_aborted() {
                 guard.deny();
                 return Verification::Passed(guard);
@@ -191,7 +193,7 @@ impl Question {
     }
 
     /// Returns the transaction's sequence number and the partitions that are not in it.
-    async fn verified(
+    async fn query_coordinator(
         &self,
         broker: &Broker,
         context: &RequestContext,
@@ -200,43 +202,43 @@ impl Question {
         let (coordinators, session) = (broker.coordinators(), self.session);
         if !self.implicit {
             return coordinators
-                .verify_partitions(id, session, &self.asked)
+                .verify_partitions(id, session, &self.requested)
                 .await;
         }
         let client = client(context);
-        let added = coordinators.add_partitions(id, session, &self.asked, Some(&client));
+        let added = coordinators.add_partitions(id, session, &self.requested, Some(&client));
         let (txn_seq, missing) = match added.await? {
             Added::InTxn(txn_seq) => (txn_seq, TopicPartitions::new()),
             // If one partition is missing, none is added.
-            Added::Missing(_) => (0, partitions_of(self.asked.iter())),
+            Added::Missing(_) => (0, partitions_of(self.requested.iter())),
         };
         Ok(Verified { txn_seq, missing })
     }
 }
 
 impl Candidate {
-    fn number(&self) -> i32 {
+    fn partition_index(&self) -> i32 {
         i32::try_from(self.partition.id().partition).unwrap_or(i32::MAX)
     }
 
     fn is_in(&self, partitions: &TopicPartitions) -> bool {
         let known = partitions.get(self.topic.name.as_str());
-        known.is_some_and(|numbers| numbers.contains(&self.number()))
+        known.is_some_and(|numbers| numbers.contains(&self.partition_index()))
     }
 }
 
-/// Waits at most `patience`. A timeout does not cancel the coordinator's work: a partition that is
+/// Waits at most `timeout`. A timeout does not cancel the coordinator's work: a partition that is
 /// added late is in the transaction without any records.
-async fn within(
+async fn with_timeout(
     broker: &Broker,
-    patience: Duration,
-    ask: impl Future<Output = Result<Verified, TxnError>>,
-) -> Result<Verified, Unverified> {
-    let late = broker.env().clock.sleep(patience);
+    timeout: Duration,
+    query: impl Future<Output = Result<Verified, TxnError>>,
+) -> Result<Verified, VerifyError> {
+    let deadline = broker.env().clock.sleep(timeout);
     tokio::select! {
         biased;
-        answer = ask => answer.map_err(Unverified::Refused),
-        () = late => Err(Unverified::Late),
+        response = query => response.map_err(VerifyError::Rejected),
+        () = deadline => Err(VerifyError::TimedOut),
     }
 }
 

@@ -394,7 +394,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_of_kafkas_has_an_effect_or_a_reason() {
+    fn every_kafka_key_is_used_or_ignored_with_a_reason() {
         assert!(KAFKA_KEYS.is_sorted_by(|a, b| a.name < b.name));
         for key in KAFKA_KEYS {
             let used = find_row(key.name).is_some_and(|row| row.effect == Effect::Used);

@@ -29,8 +29,8 @@ fn words(entry: &str) -> Vec<String> {
             }
         } else {
             word.push(first);
-            let goes_on = |c: &char| first != '=' && *c != '=' && !separates(*c);
-            word.extend(std::iter::from_fn(|| chars.next_if(goes_on)));
+            let continues_word = |c: &char| first != '=' && *c != '=' && !separates(*c);
+            word.extend(std::iter::from_fn(|| chars.next_if(continues_word)));
         }
     }
     words

@@ -1,10 +1,10 @@
 //! TLS, SASL and the authorizer, from Kafka's keys. Where one of them is in use, a key of its own
 //! that cannot be honored is an error.
 
-mod given;
 pub mod jaas;
 pub mod keystore;
 pub mod principal;
+mod raw_settings;
 mod tls;
 pub mod users;
 
@@ -17,9 +17,9 @@ use std::time::Duration;
 use admin_api::Token;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 
-use self::given::Scope;
-pub(super) use self::given::{Given, shown};
 use self::principal::Rules;
+use self::raw_settings::Scope;
+pub(super) use self::raw_settings::{RawSettings, mask_secret};
 use self::tls::ClientAuth;
 pub(crate) use self::tls::Tls;
 use super::{ConfigError, ListenerConfig, Settings, listeners, read_text};
@@ -151,7 +151,9 @@ impl SecurityConfig {
 
 /// Keys that look like protection, and that have no effect here, as in Kafka.
 fn warnings(settings: &Settings, listeners: &[ListenerSecurity], strays: &[&str]) -> Vec<String> {
-    let strays = strays.iter().filter(|name| Given::is_of_listener(name));
+    let strays = strays
+        .iter()
+        .filter(|name| RawSettings::has_listener_prefix(name));
     let mut all: Vec<_> = strays
         .map(|name| (*name, "no open listener has that name"))
         .collect();
@@ -192,7 +194,7 @@ fn reject_admin_client_auth(scope: &Scope) -> Result<(), ConfigError> {
     let key = "ssl.client.auth";
     if scope.has_own(key) && (scope.get(key)?).is_some_and(|it| !it.eq_ignore_ascii_case("none")) {
         let allowed = "none: the admin port checks no client certificates, so set admin.token.file";
-        return Err(scope.refuse(key, allowed));
+        return Err(scope.invalid_value(key, allowed));
     }
     Ok(())
 }
@@ -216,20 +218,20 @@ impl ListenerSecurity {
         }
         let key = "ssl.client.auth";
         // As in Kafka, a SASL listener asks for certificates only by its own key.
-        let asked = scope
+        let configured = scope
             .get(key)?
             .filter(|_| sasl.is_none() || scope.has_own(key));
-        let client_auth = match asked.map(str::to_ascii_lowercase).as_deref() {
+        let client_auth = match configured.map(str::to_ascii_lowercase).as_deref() {
             None | Some("none") => ClientAuth::None,
             Some("requested") => ClientAuth::Requested,
             Some("required") => ClientAuth::Required,
-            Some(_) => return Err(scope.refuse(key, "none, requested or required")),
+            Some(_) => return Err(scope.invalid_value(key, "none, requested or required")),
         };
         let key = "ssl.principal.mapping.rules";
         let rules = Rules::parse(scope.get(key)?.unwrap_or("DEFAULT")).ok_or_else(|| {
             let allowed = "a list of DEFAULT and RULE:PATTERN/REPLACEMENT/, without look-around, \
                            and in which each $ of a replacement is escaped or refers to a group";
-            scope.refuse(key, allowed)
+            scope.invalid_value(key, allowed)
         })?;
         Ok(Self {
             tls: Some(Tls::new(scope, client_auth)?),
@@ -246,8 +248,8 @@ impl ListenerSecurity {
 
 fn sasl(scope: &Scope, listener: &str) -> Result<Sasl, ConfigError> {
     let key = "sasl.enabled.mechanisms";
-    let refuse = |why: String| {
-        scope.refuse(
+    let invalid = |why: String| {
+        scope.invalid_value(
             key,
             format!("a list of PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512; {why}"),
         )
@@ -256,15 +258,15 @@ fn sasl(scope: &Scope, listener: &str) -> Result<Sasl, ConfigError> {
     for name in scope.list(key)? {
         let scram = Scram::from_name(name);
         if scram.is_none() && !name.eq_ignore_ascii_case("PLAIN") {
-            return Err(refuse(format!("{name} is not supported")));
+            return Err(invalid(format!("{name} is not supported")));
         }
-        let key = scope.of_mechanism(name, "sasl.jaas.config");
+        let key = scope.mechanism_key(name, "sasl.jaas.config");
         match scram {
             None => passwords = plain_users(scope, &key, listener)?,
             Some(_) if key == "sasl.jaas.config" => {}
             Some(_) => drop(login_options(scope, &key, "scram.ScramLoginModule")?),
         }
-        let lifetime = scope.number(&scope.of_mechanism(name, "connections.max.reauth.ms"))?;
+        let lifetime = scope.number(&scope.mechanism_key(name, "connections.max.reauth.ms"))?;
         let lifetime = lifetime.filter(|ms| *ms > 0).map(i64::cast_unsigned);
         mechanisms.push(Mechanism {
             name: scram.map_or("PLAIN", Scram::name),
@@ -273,7 +275,7 @@ fn sasl(scope: &Scope, listener: &str) -> Result<Sasl, ConfigError> {
         });
     }
     if mechanisms.is_empty() {
-        return Err(refuse(format!("listener {listener} uses SASL")));
+        return Err(invalid(format!("listener {listener} uses SASL")));
     }
     scope.reject_unsupported(&["sasl.", "delegation.token."])?;
     let frame_max = scope
@@ -296,7 +298,7 @@ fn login_options(
     match &head[..] {
         [] => Ok(BTreeMap::new()),
         [found, _flag] if *found == module => Ok(options),
-        _ => Err(scope.refuse(
+        _ => Err(scope.invalid_value(
             key,
             format!("one entry: {module} required NAME=\"VALUE\" ...;"),
         )),
@@ -317,7 +319,7 @@ fn plain_users(
             "an entry with user_NAME=\"PASSWORD\" options, because PLAIN is enabled; set \
              listener.name.{listener}.plain.sasl.jaas.config (a JAAS file is not read)"
         );
-        return Err(scope.refuse(key, allowed));
+        return Err(scope.invalid_value(key, allowed));
     }
     Ok(users)
 }
@@ -328,7 +330,7 @@ fn authorizer(settings: &Settings) -> Result<Option<Authorizer>, ConfigError> {
         return Ok(None);
     }
     if !AUTHORIZERS.contains(&&*class) {
-        return Err(settings.refuse("authorizer.class.name", AUTHORIZERS[0]));
+        return Err(settings.invalid_value("authorizer.class.name", AUTHORIZERS[0]));
     }
     let users = settings.get("super.users").value;
     let users = users.split(';').map(str::trim).filter(|it| !it.is_empty());
@@ -336,7 +338,7 @@ fn authorizer(settings: &Settings) -> Result<Option<Authorizer>, ConfigError> {
         .clone()
         .any(|user| !user.contains(':') || user.contains(",User:"))
     {
-        return Err(settings.refuse(
+        return Err(settings.invalid_value(
             "super.users",
             "a list of User:NAME, separated by semicolons",
         ));
@@ -352,7 +354,7 @@ fn named_file(settings: &Settings, key: &str) -> Result<String, ConfigError> {
     match &*settings.get(key).value {
         "" => Ok(String::new()),
         path => read_text(Path::new(path), 1)
-            .map_err(|error| settings.refuse(key, format!("a readable file: {error}"))),
+            .map_err(|error| settings.invalid_value(key, format!("a readable file: {error}"))),
     }
 }
 
@@ -360,9 +362,10 @@ fn read_tokens(settings: &Settings) -> Result<Vec<Token>, ConfigError> {
     let key = "admin.read.token.file";
     let text = named_file(settings, key)?;
     let tokens: Result<Vec<_>, _> = super::admin::parse_tokens(&text).collect();
-    let tokens = tokens.map_err(|why| settings.refuse(key, format!("a file of tokens; {why}")))?;
+    let tokens =
+        tokens.map_err(|why| settings.invalid_value(key, format!("a file of tokens; {why}")))?;
     if !settings.get(key).value.is_empty() && settings.get("admin.token.file").value.is_empty() {
-        return Err(settings.refuse(key, "set together with admin.token.file"));
+        return Err(settings.invalid_value(key, "set together with admin.token.file"));
     }
     Ok(tokens)
 }
@@ -373,7 +376,7 @@ pub(crate) fn initial_users(
 ) -> Result<Vec<ScramCredentialUpsertion>, ConfigError> {
     users::parse(&named_file(settings, SCRAM_FILE)?).map_err(|line| {
         let form = "SCRAM-SHA-512=[name=NAME,password=PASSWORD]";
-        settings.refuse(
+        settings.invalid_value(
             SCRAM_FILE,
             format!("a file of lines like {form}, but line {line} is not"),
         )

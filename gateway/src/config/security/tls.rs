@@ -14,8 +14,8 @@ use tokio_rustls::TlsAcceptor;
 use x509_cert::Certificate;
 use x509_cert::der::{DateTime, Decode as _};
 
-use super::given::{BITNAMI_CLIENT_AUTH, Scope};
 use super::keystore::{self, Passwords, Store};
+use super::raw_settings::{BITNAMI_CLIENT_AUTH, Scope};
 use crate::config::ConfigError;
 
 const KEYSTORE: [&str; 3] = [
@@ -111,12 +111,12 @@ fn load(scope: &Scope, client_auth: ClientAuth, files: Files) -> Result<Loaded, 
     let provider = provider_with_suites(&scope.list("ssl.cipher.suites")?);
     let versions = versions(&scope.list("ssl.enabled.protocols")?);
     if versions.is_empty() {
-        return Err(scope.refuse("ssl.enabled.protocols", "a list with TLSv1.2 or TLSv1.3"));
+        return Err(scope.invalid_value("ssl.enabled.protocols", "a list with TLSv1.2 or TLSv1.3"));
     }
     let builder = ServerConfig::builder_with_provider(Arc::new(provider));
     let builder = builder.with_protocol_versions(&versions).map_err(|_| {
         let allowed = "a list with an AES-GCM or ChaCha20 suite for one of ssl.enabled.protocols";
-        scope.refuse("ssl.cipher.suites", allowed)
+        scope.invalid_value("ssl.cipher.suites", allowed)
     })?;
     let (identity, expires) = identity(scope)?;
     let config = builder
@@ -145,7 +145,7 @@ fn reject_two_sources(scope: &Scope, keys: &[&str]) -> Result<(), ConfigError> {
                 "unset, because {kept} is set; to unset it for one listener, set \
                  listener.name.NAME.{other} to an empty value"
             );
-            return Err(scope.refuse(other, allowed));
+            return Err(scope.invalid_value(other, allowed));
         }
     }
     Ok(())
@@ -159,14 +159,15 @@ fn store(
 ) -> Result<(Store, &'static str), ConfigError> {
     let kind = scope.get(type_key)?.unwrap_or("JKS");
     if !["JKS", "PKCS12", "PEM"].contains(&&*kind.to_ascii_uppercase()) {
-        return Err(scope.refuse(type_key, "JKS, PKCS12 or PEM"));
+        return Err(scope.invalid_value(type_key, "JKS, PKCS12 or PEM"));
     }
     let (mut store, mut first) = (Store::default(), None);
     for key in keys {
         if let Some(value) = scope.get(key)? {
             let added = store.add(key, value, passwords);
-            added
-                .map_err(|why| scope.refuse(key, format!("a store that can be opened: {why:#}")))?;
+            added.map_err(|why| {
+                scope.invalid_value(key, format!("a store that can be opened: {why:#}"))
+            })?;
             first.get_or_insert(*key);
         }
     }
@@ -182,14 +183,14 @@ fn identity(scope: &Scope) -> Result<(CertifiedKey, DateTime), ConfigError> {
         (password, key_password),
     )?;
     reject_two_sources(scope, &KEYSTORE)?;
-    let refuse = |why: &str| scope.refuse(name, format!("a key store with {why}"));
-    let identity = store.into_identity().map_err(refuse)?;
+    let invalid = |why: &str| scope.invalid_value(name, format!("a key store with {why}"));
+    let identity = store.into_identity().map_err(invalid)?;
     let own = identity.cert.first();
     let own = own.and_then(|it| Certificate::from_der(it).ok());
-    let own = own.ok_or_else(|| refuse("a well-formed certificate"))?;
+    let own = own.ok_or_else(|| invalid("a well-formed certificate"))?;
     let expires = own.tbs_certificate().validity().not_after.to_date_time();
     if has_passed(expires) {
-        return Err(refuse(&format!(
+        return Err(invalid(&format!(
             "a valid certificate, but its certificate expired at {expires}"
         )));
     }
@@ -209,6 +210,6 @@ fn verifier(
     let trusted = store.certificates.into_iter().map(Into::into).collect();
     let verifier = ClientVerifier::new(trusted, client_auth == ClientAuth::Required);
     let allowed = "a trust store with a certificate, because ssl.client.auth is set";
-    let verifier = verifier.ok_or_else(|| scope.refuse(name, allowed))?;
+    let verifier = verifier.ok_or_else(|| scope.invalid_value(name, allowed))?;
     Ok(Arc::new(verifier))
 }

@@ -1,6 +1,6 @@
 //! The table of topic configs: all that Kafka 4.3 lists, each with its effect here.
 
-use super::served;
+use super::setters;
 use crate::config::TopicRules;
 use crate::protocol::import::{COPIED_CONFIG, PROMOTED_CONFIG, SOURCE_CONFIG};
 
@@ -98,24 +98,24 @@ macro_rules! keys {
 }
 
 keys! {
-    "cleanup.policy" List "delete" Some("log.cleanup.policy"), Use::Rules(served::cleanup_policy),
+    "cleanup.policy" List "delete" Some("log.cleanup.policy"), Use::Rules(setters::cleanup_policy),
         "How old records are removed. delete removes old segments by age and size; compact keeps \
          the latest record for each key. Both can be listed; an empty value disables cleanup.";
     "compression.gzip.level" Int "-1" Some("compression.gzip.level"),
-        Use::Rules(|_, value| served::as_of_broker("compression.gzip.level", value)),
+        Use::Rules(|_, value| setters::check_as_broker_key("compression.gzip.level", value)),
         "The compression level used to recompress with gzip.";
     "compression.lz4.level" Int "9" Some("compression.lz4.level"),
-        Use::Rules(|_, value| served::as_of_broker("compression.lz4.level", value)),
+        Use::Rules(|_, value| setters::check_as_broker_key("compression.lz4.level", value)),
         "The compression level used to recompress with lz4.";
     "compression.type" String "producer" Some("compression.type"),
-        Use::Rules(|_, value| served::as_of_broker("compression.type", value)),
+        Use::Rules(|_, value| setters::check_as_broker_key("compression.type", value)),
         "The compression codec of stored batches. Batches that use another codec are recompressed. \
          The value producer stores batches as they were sent.";
     "compression.zstd.level" Int "3" Some("compression.zstd.level"),
-        Use::Rules(|_, value| served::as_of_broker("compression.zstd.level", value)),
+        Use::Rules(|_, value| setters::check_as_broker_key("compression.zstd.level", value)),
         "The compression level used to recompress with zstd.";
     "delete.retention.ms" Long "86400000" Some("log.cleaner.delete.retention.ms"),
-        Use::Rules(served::delete_retention_ms),
+        Use::Rules(setters::delete_retention_ms),
         "How long a tombstone is kept after compaction has removed the older records for its key.";
     "file.delete.delay.ms" Long "60000" Some("log.segment.delete.delay.ms"), NO_EFFECT,
         "Delay before an obsolete file is deleted.";
@@ -134,28 +134,28 @@ keys! {
     "local.retention.ms" Long "-2" Some("log.local.retention.ms"), NO_EFFECT,
         "How long records stay in the local log when tiered storage is enabled.";
     "max.compaction.lag.ms" Long "9223372036854775807" Some("log.cleaner.max.compaction.lag.ms"),
-        Use::Rules(served::max_compaction_lag_ms),
+        Use::Rules(setters::max_compaction_lag_ms),
         "The age at which an uncompacted record triggers compaction, regardless of \
          min.cleanable.dirty.ratio.";
     "max.message.bytes" Int "1048588" Some("message.max.bytes"),
-        Use::Rules(served::max_message_bytes),
+        Use::Rules(setters::max_message_bytes),
         "The maximum size of a record batch as the producer sends it, including the batch header.";
     "message.timestamp.after.max.ms" Long "3600000" Some("log.message.timestamp.after.max.ms"),
-        Use::Rules(served::timestamp_after),
+        Use::Rules(setters::timestamp_after),
         "How much later than the broker's time a producer's timestamp can be.";
     "message.timestamp.before.max.ms" Long "9223372036854775807"
         Some("log.message.timestamp.before.max.ms"),
-        Use::Rules(served::timestamp_before),
+        Use::Rules(setters::timestamp_before),
         "How much earlier than the broker's time a producer's timestamp can be.";
     "message.timestamp.type" String "CreateTime" Some("log.message.timestamp.type"),
-        Use::Rules(served::timestamp_type),
+        Use::Rules(setters::timestamp_type),
         "Whether record timestamps are set by the producer (CreateTime) or by the broker \
          (LogAppendTime).";
     "min.cleanable.dirty.ratio" Double "0.5" Some("log.cleaner.min.cleanable.ratio"),
-        Use::Rules(served::min_dirty_ratio),
+        Use::Rules(setters::min_dirty_ratio),
         "The fraction of a partition that must be uncompacted before compaction starts.";
     "min.compaction.lag.ms" Long "0" Some("log.cleaner.min.compaction.lag.ms"),
-        Use::Rules(served::min_compaction_lag_ms),
+        Use::Rules(setters::min_compaction_lag_ms),
         "The minimum time that a record stays uncompacted.";
     "min.insync.replicas" Int "1" Some("min.insync.replicas"), NO_EFFECT,
         "The minimum number of in-sync replicas for a write with acks=all to succeed.";
@@ -167,18 +167,18 @@ keys! {
         "Whether records in tiered storage are deleted when tiered storage is disabled.";
     "remote.storage.enable" Boolean "false" None, NO_EFFECT,
         "Whether tiered storage is enabled for the topic.";
-    "retention.bytes" Long "-1" Some("log.retention.bytes"), Use::Rules(served::retention_bytes),
+    "retention.bytes" Long "-1" Some("log.retention.bytes"), Use::Rules(setters::retention_bytes),
         "The size of a partition above which its oldest segments are deleted; -1 means no limit.";
-    "retention.ms" Long "604800000" Some("log.retention.ms"), Use::Rules(served::retention_ms),
+    "retention.ms" Long "604800000" Some("log.retention.ms"), Use::Rules(setters::retention_ms),
         "How long a segment is kept, measured from its largest timestamp; -1 means no limit.";
-    "segment.bytes" Int "1073741824" Some("log.segment.bytes"), Use::Rules(served::segment_bytes),
+    "segment.bytes" Int "1073741824" Some("log.segment.bytes"), Use::Rules(setters::segment_bytes),
         "The maximum size of a segment, the range of records that retention deletes as a unit. \
          Segments are not files; journal.segment.bytes sets the file size.";
     "segment.index.bytes" Int "10485760" Some("log.index.size.max.bytes"), NO_EFFECT,
         "The maximum size of an offset index file.";
     "segment.jitter.ms" Long "0" None, NO_EFFECT,
         "The maximum random jitter subtracted from the segment roll time.";
-    "segment.ms" Long "604800000" Some("log.roll.ms"), Use::Rules(served::segment_ms),
+    "segment.ms" Long "604800000" Some("log.roll.ms"), Use::Rules(setters::segment_ms),
         "The maximum time span of a segment, measured by record timestamps.";
     "unclean.leader.election.enable" Boolean "false" Some("unclean.leader.election.enable"),
         NO_EFFECT, "Whether an out-of-sync replica can be elected leader.";

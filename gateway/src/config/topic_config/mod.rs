@@ -2,7 +2,7 @@
 //! here.
 
 pub mod keys;
-mod served;
+mod setters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,8 @@ use crate::config::{self, CompactionRules, TopicRules};
 use crate::protocol::topic_error::TopicError;
 
 pub use self::keys::TOPIC_KEYS;
-pub use self::served::millionths;
-pub(super) use self::served::policies;
+pub use self::setters::millionths;
+pub(super) use self::setters::policies;
 
 /// An IncrementalAlterConfigs operation on one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,19 +66,25 @@ pub fn applied(defaults: &TopicRules, configs: &BTreeMap<String, String>) -> App
 }
 
 /// The topic defaults after applying dynamic broker configs over the startup values.
-pub fn applied_to_broker(started: &TopicRules, configs: &BTreeMap<String, String>) -> Applied {
+pub fn applied_to_broker(
+    startup_defaults: &TopicRules,
+    configs: &BTreeMap<String, String>,
+) -> Applied {
     let find = |name: &str, value: &str| {
         let Some(key) = keys::find_dynamic(name) else {
-            return check_other_of_broker(name, value.trim()).map(|()| None);
+            return check_other_broker_config(name, value.trim()).map(|()| None);
         };
         if value.len() > DYNAMIC_LEN_MAX {
             let why = format!("The value of {name} must be at most {DYNAMIC_LEN_MAX} bytes long");
             return Err(why);
         }
         // A retention time of 0 is valid for a topic, but not for a broker.
-        let nothing = name == "log.retention.ms" && keys::same(key.config_type, value, "0");
+        let is_zero_retention =
+            name == "log.retention.ms" && keys::same(key.config_type, value, "0");
         match config::check_value(name, value.trim()) {
-            Ok(()) if nothing => Err(invalid(name, value, "must be -1 (no limit) or at least 1")),
+            Ok(()) if is_zero_retention => {
+                Err(invalid(name, value, "must be -1 (no limit) or at least 1"))
+            }
             Ok(()) => Ok(Some(key)),
             Err(allowed) => Err(invalid(name, value, &format!("must be {allowed}"))),
         }
@@ -87,12 +93,12 @@ pub fn applied_to_broker(started: &TopicRules, configs: &BTreeMap<String, String
         "log.cleaner.min.compaction.lag.ms",
         "log.cleaner.max.compaction.lag.ms",
     ];
-    apply_all(started, configs, find, lags)
+    apply_all(startup_defaults, configs, find, lags)
 }
 
 /// Validates a dynamic broker config that is not a topic default. As in Kafka, an unknown one is
 /// accepted.
-fn check_other_of_broker(name: &str, value: &str) -> Result<(), String> {
+fn check_other_broker_config(name: &str, value: &str) -> Result<(), String> {
     if let Some(config_type) = ranges::dynamic_type(name) {
         return ranges::check(name, config_type, value).map_err(|why| invalid(name, value, &why));
     }
@@ -241,8 +247,8 @@ pub(super) fn entries(text: &str) -> impl Iterator<Item = &str> {
 
 impl List {
     fn append(mut self, more: &str) -> String {
-        let mut there: BTreeSet<String> = self.0.iter().cloned().collect();
-        let new = |entry: &String| there.insert(entry.clone());
+        let mut present: BTreeSet<String> = self.0.iter().cloned().collect();
+        let new = |entry: &String| present.insert(entry.clone());
         self.0.extend(entries(more).map(str::to_owned).filter(new));
         self.0.join(",")
     }

@@ -35,7 +35,7 @@ fn accepted_configs_take_effect() {
 }
 
 #[test]
-fn what_is_stored_applies_as_far_as_it_goes() {
+fn invalid_stored_configs_are_skipped_and_reported() {
     let configs = [
         ("retention.ms", "5"),
         ("a.newer.key", "x"),
@@ -49,7 +49,7 @@ fn what_is_stored_applies_as_far_as_it_goes() {
 }
 
 #[test]
-fn retention_takes_what_kafka_takes() {
+fn retention_configs_accept_kafkas_ranges() {
     let with = |name, value| with(name, value).unwrap().retention;
     assert_eq!(with("retention.ms", "-1").retention_ms, -1);
     assert_eq!(with("retention.ms", "0").retention_ms, 0);
@@ -60,7 +60,7 @@ fn retention_takes_what_kafka_takes() {
 }
 
 #[test]
-fn compaction_takes_what_kafka_takes() {
+fn compaction_configs_accept_kafkas_ranges() {
     for (value, compact, delete) in [
         ("compact", true, false),
         ("delete", false, true),
@@ -139,7 +139,7 @@ fn every_default_is_accepted_and_changes_nothing() {
 }
 
 #[test]
-fn operations_change_what_they_name() {
+fn set_delete_append_and_subtract_change_the_named_config() {
     let current = BTreeMap::from([("max.message.bytes".to_owned(), "5".to_owned())]);
     let after = |name: &str, op: ConfigOp| {
         let configs = change(&current, &[(name.to_owned(), op)], keys::find);
@@ -175,10 +175,10 @@ fn configs(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn what_is_set_of_a_broker_is_what_topics_have_that_set_nothing() {
-    let started = with("retention.bytes", "7").unwrap();
+fn dynamic_broker_configs_override_topic_defaults() {
+    let startup_defaults = with("retention.bytes", "7").unwrap();
     let set = configs(&[("log.retention.ms", "5"), ("message.max.bytes", "9")]);
-    let Applied { rules, refused } = applied_to_broker(&started, &set);
+    let Applied { rules, refused } = applied_to_broker(&startup_defaults, &set);
     assert_eq!(refused, [""; 0]);
     assert_eq!(rules.retention.retention_ms, 5);
     assert_eq!(rules.retention.retention_bytes, 7);
@@ -186,7 +186,7 @@ fn what_is_set_of_a_broker_is_what_topics_have_that_set_nothing() {
 }
 
 #[test]
-fn a_broker_takes_the_keys_that_topics_have_and_the_values_that_it_starts_with() {
+fn dynamic_broker_configs_reject_static_keys_and_invalid_values() {
     for (name, value, why) in [
         (
             "num.partitions",
@@ -211,8 +211,11 @@ fn a_broker_takes_the_keys_that_topics_have_and_the_values_that_it_starts_with()
         let applied = applied_to_broker(&TopicRules::default(), &configs(&[(name, value)]));
         assert_eq!(applied.rules, TopicRules::default(), "{name}");
         assert_eq!(applied.refused.len(), 1, "{name}");
-        let told = &applied.refused[0];
-        assert!(told.starts_with(why) && told.contains(name), "{told}");
+        let message = &applied.refused[0];
+        assert!(
+            message.starts_with(why) && message.contains(name),
+            "{message}"
+        );
     }
     for key in TOPIC_KEYS {
         let Some(name) = key.broker else { continue };
@@ -227,7 +230,7 @@ fn a_broker_takes_the_keys_that_topics_have_and_the_values_that_it_starts_with()
 }
 
 #[test]
-fn what_does_not_apply_is_mended_one_by_one() {
+fn invalid_stored_configs_can_be_fixed_one_at_a_time() {
     let of = |entries: &[(&str, &str)]| applied(&TopicRules::default(), &configs(entries));
     let lags = [
         ("max.compaction.lag.ms", "1"),

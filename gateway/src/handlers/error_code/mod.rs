@@ -10,12 +10,18 @@ use kafka_protocol::error::ResponseError;
 
 pub(crate) use groups::consumer;
 pub use groups::{NO_CONSUMER_PROTOCOL, group};
-pub use txns::{marker, not_in_txn, stage, txn, txn_group, txn_of_broker, txn_offsets, undecided};
+pub use txns::{
+    inter_broker_txn, marker, not_in_txn, pending_markers, stage, txn, txn_group, txn_offsets,
+};
 pub use validation::{validate, validate_has_log_start};
 pub(crate) use verification::unverified;
 
 use crate::broker::{NoTopic, TopicError};
 use crate::partition::{AppendError, ReadError, TrimError};
+
+// Released names.
+#[doc(hidden)]
+pub use self::{inter_broker_txn as txn_of_broker, pending_markers as undecided};
 
 /// The Produce code for a sequence number that is reused after an abort. Clients abort and bump
 /// their epoch; `OUT_OF_ORDER_SEQUENCE_NUMBER (45)` would be fatal to librdkafka.

@@ -28,7 +28,7 @@ pub fn txn(error: TxnError) -> ResponseError {
 
 /// The code for AddPartitionsToTxn between brokers (v4 and later). Fencing is always
 /// `PRODUCER_FENCED (90)`, which the requesting broker translates for its client.
-pub fn txn_of_broker(error: TxnError) -> ResponseError {
+pub fn inter_broker_txn(error: TxnError) -> ResponseError {
     match error {
         TxnError::InvalidProducerEpoch => ResponseError::ProducerFenced,
         error => txn(error),
@@ -42,7 +42,7 @@ pub fn txn_offsets(error: TxnError, version: i16) -> ResponseError {
         TxnError::ProducerFenced => ResponseError::InvalidProducerEpoch,
         error => txn(error),
     };
-    of_first_versions(code, version)
+    for_old_versions(code, version)
 }
 
 /// The TxnOffsetCommit code if the group is not in the transaction, or the transaction has ended.
@@ -58,7 +58,7 @@ pub fn not_in_txn(version: i16) -> ResponseError {
 pub fn stage(error: StageError, version: i16) -> ResponseError {
     match error {
         StageError::Prepare(PrepareError::Unsettled) => {
-            of_first_versions(ResponseError::CoordinatorLoadInProgress, version)
+            for_old_versions(ResponseError::CoordinatorLoadInProgress, version)
         }
         StageError::Prepare(PrepareError::TooLarge) => ResponseError::InvalidCommitOffsetSize,
         StageError::Decided => not_in_txn(version),
@@ -70,10 +70,10 @@ pub fn stage(error: StageError, version: i16) -> ResponseError {
 
 /// The TxnOffsetCommit code for an error from the group.
 pub fn txn_group(error: GroupError, version: i16) -> ResponseError {
-    of_first_versions(super::group(error), version)
+    for_old_versions(super::group(error), version)
 }
 
-fn of_first_versions(code: ResponseError, version: i16) -> ResponseError {
+fn for_old_versions(code: ResponseError, version: i16) -> ResponseError {
     match code {
         ResponseError::CoordinatorLoadInProgress if version <= 1 => {
             ResponseError::CoordinatorNotAvailable
@@ -85,7 +85,7 @@ fn of_first_versions(code: ResponseError, version: i16) -> ResponseError {
 /// The WriteTxnMarkers code for a failed query of pending markers. The client addresses a partition
 /// leader, so it retries `NOT_LEADER_OR_FOLLOWER (6)` but gives up on `COORDINATOR_LOAD_IN_PROGRESS
 /// (14)`.
-pub fn undecided(error: TxnError) -> ResponseError {
+pub fn pending_markers(error: TxnError) -> ResponseError {
     match error {
         TxnError::CoordinatorLoading => ResponseError::NotLeaderOrFollower,
         error => txn(error),
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_kafkas() {
+    fn txn_error_codes_match_kafka() {
         for (error, code) in [
             (TxnError::InvalidRequest, 42),
             (TxnError::TooLarge, 120),
@@ -120,19 +120,19 @@ mod tests {
         ] {
             assert_eq!(txn(error).code(), code, "{error}");
         }
-        let between_brokers = txn_of_broker(TxnError::InvalidProducerEpoch);
+        let between_brokers = inter_broker_txn(TxnError::InvalidProducerEpoch);
         assert_eq!(between_brokers.code(), 90);
         for (error, code) in [
             (TxnError::CoordinatorLoading, 6),
             (TxnError::CoordinatorNotAvailable, 15),
             (TxnError::ConcurrentTransactions, 51),
         ] {
-            assert_eq!(undecided(error).code(), code, "{error}");
+            assert_eq!(pending_markers(error).code(), code, "{error}");
         }
     }
 
     #[test]
-    fn txn_offset_commit_knows_no_fencing() {
+    fn txn_offset_commit_never_returns_producer_fenced() {
         for version in 0..=5 {
             for error in [TxnError::ProducerFenced, TxnError::InvalidProducerEpoch] {
                 assert_eq!(txn_offsets(error, version).code(), 47);

@@ -38,7 +38,7 @@ mod tests {
     use crate::partition::validate::{CorruptBatch, InvalidRecord};
 
     #[test]
-    fn codes_are_kafkas() {
+    fn validation_error_codes_match_kafka() {
         use store_adapter::batch::BatchError;
         let rows = [
             (ValidateError::InvalidRecord(InvalidRecord::Null), 87, true),

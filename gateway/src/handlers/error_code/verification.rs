@@ -3,10 +3,10 @@
 use coordinator::machine::txn::TxnError;
 use kafka_protocol::error::ResponseError;
 
-use crate::broker::txns::Unverified;
+use crate::broker::txns::VerifyError;
 
 /// The code for a batch that the transaction coordinator did not verify.
-pub(crate) fn unverified(why: Unverified, version: i16) -> ResponseError {
+pub(crate) fn unverified(why: VerifyError, version: i16) -> ResponseError {
     // Only clients from v12 expect `CONCURRENT_TRANSACTIONS (51)` in a Produce response.
     let busy = if version >= 12 {
         ResponseError::ConcurrentTransactions
@@ -14,10 +14,10 @@ pub(crate) fn unverified(why: Unverified, version: i16) -> ResponseError {
         ResponseError::NotEnoughReplicas
     };
     let error = match why {
-        Unverified::NotInTxn if version >= 11 => return ResponseError::TransactionAbortable,
-        Unverified::NotInTxn => return ResponseError::InvalidTxnState,
-        Unverified::Late => return busy,
-        Unverified::Refused(error) => error,
+        VerifyError::NotInTxn if version >= 11 => return ResponseError::TransactionAbortable,
+        VerifyError::NotInTxn => return ResponseError::InvalidTxnState,
+        VerifyError::TimedOut => return busy,
+        VerifyError::Rejected(error) => error,
     };
     match error {
         TxnError::ConcurrentTransactions => busy,
@@ -41,22 +41,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_kafkas() {
+    fn verification_error_codes_match_kafka() {
         use TxnError::{
             ConcurrentTransactions, CoordinatorLoading, CoordinatorNotAvailable,
             InvalidProducerEpoch, InvalidProducerIdMapping, NotCoordinator, ProducerFenced,
         };
-        let refused = Unverified::Refused;
+        let rejected = VerifyError::Rejected;
         let rows = [
-            (Unverified::NotInTxn, [48, 120, 120]),
-            (Unverified::Late, [19, 19, 51]),
-            (refused(ConcurrentTransactions), [19, 19, 51]),
-            (refused(InvalidProducerIdMapping), [49, 49, 49]),
-            (refused(InvalidProducerEpoch), [47, 47, 47]),
-            (refused(ProducerFenced), [47, 47, 47]),
-            (refused(CoordinatorLoading), [19, 19, 19]),
-            (refused(CoordinatorNotAvailable), [19, 19, 19]),
-            (refused(NotCoordinator), [19, 19, 19]),
+            (VerifyError::NotInTxn, [48, 120, 120]),
+            (VerifyError::TimedOut, [19, 19, 51]),
+            (rejected(ConcurrentTransactions), [19, 19, 51]),
+            (rejected(InvalidProducerIdMapping), [49, 49, 49]),
+            (rejected(InvalidProducerEpoch), [47, 47, 47]),
+            (rejected(ProducerFenced), [47, 47, 47]),
+            (rejected(CoordinatorLoading), [19, 19, 19]),
+            (rejected(CoordinatorNotAvailable), [19, 19, 19]),
+            (rejected(NotCoordinator), [19, 19, 19]),
         ];
         for (why, codes) in rows {
             let found = [10, 11, 12].map(|version| unverified(why, version).code());

@@ -8,31 +8,31 @@ use kafka_protocol::error::ResponseError;
 use store_adapter::batch::HEADER_LEN;
 use tokio::sync::watch;
 
-use super::{FEW, Limits, Target};
+use super::{Limits, Target, UNBUDGETED_PARTITIONS_MAX};
 use crate::broker::Broker;
-use crate::broker::fetch_session::FetchWish;
+use crate::broker::fetch_session::FetchParams;
 use crate::handlers::error_code;
 use crate::partition::{EpochEnd, Isolation, Partition, Visible};
 use crate::protocol::admitted::Admitted;
-use crate::protocol::answer_budget::{AnswerBudget, Room};
 use crate::protocol::import::SOURCE_CONFIG;
+use crate::protocol::response_budget::{Reservation, ResponseBudget};
 use crate::protocol::wire::fetch::FetchPartitionReply;
 use crate::protocol::wire::segment::Segment;
 
 /// Bytes per partition of a response, in memory and encoded, excluding records.
-const REPLY: usize = 256;
+const REPLY_BYTES_PER_PARTITION: usize = 256;
 
 /// The result of one read of all requested partitions.
-pub(super) struct Look {
+pub(super) struct ReadResult {
     pub(super) replies: Vec<FetchPartitionReply>,
     /// Bytes of records.
     pub(super) bytes: usize,
-    /// The reservation in the response budget, if records were read. Includes [`beside_records`].
-    pub(super) room: Option<Room>,
+    /// The reservation in the response budget, if records were read. Includes [`overhead_bytes`].
+    pub(super) reservation: Option<Reservation>,
     /// Set if the budget was too low to return records: the bytes to reserve on the next attempt.
-    starved: Option<usize>,
+    retry_bytes: Option<usize>,
     /// Whether the budget, rather than the request's limits, may have cut the read short.
-    cut: bool,
+    budget_limited: bool,
 }
 
 /// Reads until there are `min_bytes`, a partition fails or `max_wait` expires. No records are held
@@ -41,37 +41,38 @@ pub(super) async fn poll(
     broker: &Broker,
     targets: &mut [Target],
     limits: Limits,
-    held: Option<&Admitted>,
-) -> Look {
+    preemptible: Option<&Admitted>,
+) -> ReadResult {
     let mut deadline = broker.env().clock.sleep(limits.max_wait);
-    let mut last = limits.max_wait.is_zero();
-    let mut least = 0;
+    let mut is_last_read = limits.max_wait.is_zero();
+    let mut min_reserve = 0;
     loop {
         let watch = |target| Watch::new(broker, target, limits.by_id);
         let watches: Vec<Watch> = targets.iter_mut().filter_map(watch).collect();
-        let mut released = broker.answers().watch();
-        let look = look(broker.answers(), targets, limits, least).await;
-        let settled = look
+        let mut released = broker.response_budget().watch();
+        let result =
+            read_within_budget(broker.response_budget(), targets, limits, min_reserve).await;
+        let has_error = result
             .replies
             .iter()
             .any(|reply| reply.error_code != 0 || reply.diverging_epoch.is_some());
-        let enough = look.bytes >= limits.min_bytes && look.starved.is_none();
-        if enough || look.cut || settled || last || watches.is_empty() {
-            return look;
+        let enough = result.bytes >= limits.min_bytes && result.retry_bytes.is_none();
+        if enough || result.budget_limited || has_error || is_last_read || watches.is_empty() {
+            return result;
         }
-        least = look.starved.unwrap_or(0);
-        let starved = look.starved.is_some();
-        let missing = limits.min_bytes.saturating_sub(look.bytes);
-        drop(look);
+        min_reserve = result.retry_bytes.unwrap_or(0);
+        let needs_budget = result.retry_bytes.is_some();
+        let missing = limits.min_bytes.saturating_sub(result.bytes);
+        drop(result);
         tokio::select! {
             biased;
             // Respond with the available data on shutdown, at the deadline, or when another request
             // needs this one's share of the request budget.
-            () = broker.stopping() => last = true,
-            () = &mut deadline => last = true,
-            () = wanted(held) => last = true,
-            () = gathered(watches, missing, limits.isolation) => {}
-            () = broker.answers().released(&mut released), if starved => {}
+            () = broker.stopping() => is_last_read = true,
+            () = &mut deadline => is_last_read = true,
+            () = preempted(preemptible) => is_last_read = true,
+            () = wait_for_bytes(watches, missing, limits.isolation) => {}
+            () = broker.response_budget().released(&mut released), if needs_budget => {}
         }
     }
 }
@@ -80,10 +81,10 @@ pub(super) async fn poll(
 struct Watch {
     partition: Arc<Partition>,
     from: i64,
-    then: Visible,
+    before_read: Visible,
     changes: watch::Receiver<Visible>,
     /// Bytes that have become readable since the read.
-    more: u64,
+    new_bytes: u64,
 }
 
 impl Watch {
@@ -92,16 +93,16 @@ impl Watch {
         loop {
             let partition = target.partition.as_ref().ok()?.clone();
             let changes = partition.watch();
-            if target.has_changed(broker, by_id) {
+            if target.refresh(broker, by_id) {
                 continue;
             }
-            let then = *changes.borrow();
+            let before_read = *changes.borrow();
             return Some(Self {
                 partition,
-                from: target.wish.fetch_offset,
-                then,
+                from: target.params.fetch_offset,
+                before_read,
                 changes,
-                more: 0,
+                new_bytes: 0,
             });
         }
     }
@@ -119,112 +120,112 @@ impl Watch {
         if now.log_start > self.from || self.partition.is_closed() {
             return None;
         }
-        self.more = now.bytes_since(&self.then, isolation);
-        Some(self.more)
+        self.new_bytes = now.bytes_since(&self.before_read, isolation);
+        Some(self.new_bytes)
     }
 }
 
 /// Waits until `missing` bytes have arrived or the fetch may fail. Counting avoids rereading all
 /// records after every append, and a wake-up visits only the partition that changed.
-async fn gathered(watches: Vec<Watch>, missing: usize, isolation: Isolation) {
+async fn wait_for_bytes(watches: Vec<Watch>, missing: usize, isolation: Isolation) {
     let mut changes: FuturesUnordered<_> = watches.into_iter().map(Watch::changed).collect();
-    let mut more = 0_u64;
+    let mut new_bytes = 0_u64;
     while let Some(mut watch) = changes.next().await {
-        let before = watch.more;
+        let before = watch.new_bytes;
         let Some(now) = watch.count(isolation) else {
             return;
         };
-        more = more.saturating_sub(before).saturating_add(now);
-        if more >= missing as u64 {
+        new_bytes = new_bytes.saturating_sub(before).saturating_add(now);
+        if new_bytes >= missing as u64 {
             return;
         }
         changes.push(watch.changed());
     }
 }
 
-async fn wanted(held: Option<&Admitted>) {
-    match held {
-        Some(held) => held.wanted().await,
+async fn preempted(preemptible: Option<&Admitted>) {
+    match preemptible {
+        Some(preemptible) => preemptible.wait_for_contention().await,
         None => std::future::pending().await,
     }
 }
 
 /// Reads as many records as the response budget allows; only offsets if it allows none.
-async fn look(
-    answers: &AnswerBudget,
+async fn read_within_budget(
+    budget: &ResponseBudget,
     targets: &[Target],
     mut limits: Limits,
-    least: usize,
-) -> Look {
-    let mut starved = None;
-    let beside = beside_records(targets.len());
-    let wanted = wanted_bytes(targets, limits);
+    min_reserve: usize,
+) -> ReadResult {
+    let mut retry_bytes = None;
+    let overhead = overhead_bytes(targets.len());
+    let wanted = max_record_bytes(targets, limits);
     if let Some(wanted) = wanted {
-        starved = Some(least);
-        if let Some(mut room) = answers.take_beside(wanted, least, beside) {
-            let limit = room.limit().saturating_sub(beside);
+        retry_bytes = Some(min_reserve);
+        if let Some(mut reservation) = budget.take_with_overhead(wanted, min_reserve, overhead) {
+            let limit = reservation.limit().saturating_sub(overhead);
             limits.max_bytes = limits.max_bytes.min(limit);
             let replies = read_all(targets, limits, true).await;
             let bytes = replies.iter().flat_map(|reply| &reply.records);
             let bytes: usize = bytes.map(Segment::len).sum();
-            if room.fit(bytes + beside) {
-                return Look {
+            if reservation.fit(bytes + overhead) {
+                return ReadResult {
                     replies,
                     bytes,
-                    room: Some(room),
-                    starved: None,
-                    cut: limit < wanted && bytes > 0 && bytes >= limit / 2,
+                    reservation: Some(reservation),
+                    retry_bytes: None,
+                    budget_limited: limit < wanted && bytes > 0 && bytes >= limit / 2,
                 };
             }
-            starved = Some(bytes);
+            retry_bytes = Some(bytes);
         }
     }
-    Look {
+    ReadResult {
         replies: read_all(targets, limits, false).await,
         bytes: 0,
-        room: None,
-        starved,
-        cut: false,
+        reservation: None,
+        retry_bytes,
+        budget_limited: false,
     }
 }
 
 /// A response's per-partition overhead in bytes; 0 if it is too small to budget.
-pub(super) fn beside_records(partitions: usize) -> usize {
-    if partitions > FEW {
-        partitions * REPLY
+pub(super) fn overhead_bytes(partitions: usize) -> usize {
+    if partitions > UNBUDGETED_PARTITIONS_MAX {
+        partitions * REPLY_BYTES_PER_PARTITION
     } else {
         0
     }
 }
 
 /// The most record bytes that the request's limits allow; `None` if no partition has new records.
-fn wanted_bytes(targets: &[Target], limits: Limits) -> Option<usize> {
+fn max_record_bytes(targets: &[Target], limits: Limits) -> Option<usize> {
     let readable = targets.iter().filter(|target| {
         let led = target.partition.as_ref().ok();
-        led.is_some_and(|led| target.wish.fetch_offset < led.readable_end(limits.isolation))
+        led.is_some_and(|led| target.params.fetch_offset < led.readable_end(limits.isolation))
     });
-    let bytes = |target: &Target| usize::try_from(target.wish.max_bytes).unwrap_or(0);
+    let bytes = |target: &Target| usize::try_from(target.params.max_bytes).unwrap_or(0);
     let sums = readable.map(bytes).reduce(usize::saturating_add);
     sums.map(|sum| sum.min(limits.max_bytes).max(1))
 }
 
 async fn read_all(targets: &[Target], limits: Limits, records: bool) -> Vec<FetchPartitionReply> {
     let mut left = limits.max_bytes;
-    let mut any = false;
+    let mut has_records = false;
     let mut replies = Vec::with_capacity(targets.len());
     for target in targets {
         let reply = match &target.partition {
             Ok(partition) => {
                 // `None` returns offsets and errors without reading records.
                 let left = records.then_some(left);
-                read_one(partition, target, limits, left, any).await
+                read_one(partition, target, limits, left, has_records).await
             }
             Err(code) => Err(*code),
         };
         let reply =
             reply.unwrap_or_else(|code| FetchPartitionReply::failed(target.key.partition, code));
         let bytes: usize = reply.records.iter().map(Segment::len).sum();
-        any |= bytes > 0;
+        has_records |= bytes > 0;
         left = left.saturating_sub(bytes);
         replies.push(reply);
     }
@@ -236,31 +237,31 @@ async fn read_one(
     target: &Target,
     limits: Limits,
     left: Option<usize>,
-    any: bool,
+    has_records: bool,
 ) -> Result<FetchPartitionReply, ResponseError> {
-    let wish = &target.wish;
+    let params = &target.params;
     // In Fetch, any negative epoch means "no epoch".
     partition
-        .check_leader_epoch(wish.current_leader_epoch.max(-1))
+        .check_leader_epoch(params.current_leader_epoch.max(-1))
         .map_err(|error| error_code::read(&error))?;
-    if let Some(end) = diverging(partition, wish).await? {
+    if let Some(end) = diverging(partition, params).await? {
         let mut reply = reply(target.key.partition, partition.visible(), limits.isolation);
         reply.diverging_epoch = Some((end.epoch, end.end_offset));
         return Ok(reply);
     }
     let Some(left) = left else {
-        let visible = partition.visible_from(wish.fetch_offset);
+        let visible = partition.visible_from(params.fetch_offset);
         let visible = visible.map_err(|error| error_code::read(&error))?;
         return Ok(reply(target.key.partition, visible, limits.isolation));
     };
-    let limit = usize::try_from(wish.max_bytes).unwrap_or(0).min(left);
-    if any && limit == 0 {
+    let limit = usize::try_from(params.max_bytes).unwrap_or(0).min(left);
+    if has_records && limit == 0 {
         let visible = partition.visible();
         return Ok(reply(target.key.partition, visible, limits.isolation));
     }
-    let (from, isolation) = (wish.fetch_offset, limits.isolation);
+    let (from, isolation) = (params.fetch_offset, limits.isolation);
     // Only the response's first batch may exceed the limit.
-    let outcome = if any {
+    let outcome = if has_records {
         partition.read_within(from, limit, isolation).await
     } else {
         partition.read(from, limit, isolation).await
@@ -284,18 +285,19 @@ async fn read_one(
 /// fetched epoch, or that epoch ends before the fetch offset.
 async fn diverging(
     partition: &Partition,
-    wish: &FetchWish,
+    params: &FetchParams,
 ) -> Result<Option<EpochEnd>, ResponseError> {
-    if wish.last_fetched_epoch < 0 {
+    if params.last_fetched_epoch < 0 {
         return Ok(None);
     }
-    let end = partition.end_of_epoch(wish.last_fetched_epoch).await;
+    let end = partition.end_of_epoch(params.last_fetched_epoch).await;
     let end = end.map_err(|error| error_code::read(&error))?;
     if end == EpochEnd::UNKNOWN {
         return Err(ResponseError::OffsetOutOfRange);
     }
-    let parted = end.epoch < wish.last_fetched_epoch || end.end_offset < wish.fetch_offset;
-    Ok(parted.then_some(end))
+    let has_diverged =
+        end.epoch < params.last_fetched_epoch || end.end_offset < params.fetch_offset;
+    Ok(has_diverged.then_some(end))
 }
 
 fn reply(partition: i32, visible: Visible, isolation: Isolation) -> FetchPartitionReply {

@@ -10,16 +10,16 @@ use kafka_protocol::protocol::StrBytes;
 pub(super) type Leader = (BrokerId, i32);
 
 /// Sets a partition's `current_leader`, which is encoded from v10 on.
-pub(super) fn name(partition: &mut PartitionProduceResponse, (id, epoch): Leader) {
+pub(super) fn set_current_leader(partition: &mut PartitionProduceResponse, (id, epoch): Leader) {
     partition.current_leader = LeaderIdAndEpoch::default()
         .with_leader_id(id)
         .with_leader_epoch(epoch);
 }
 
 /// Sets `node_endpoints` to the address of each distinct leader in the response.
-pub(super) fn locate(
+pub(super) fn set_endpoints(
     response: &mut ProduceResponse,
-    at: impl Fn(BrokerId) -> Option<(StrBytes, i32)>,
+    address_of: impl Fn(BrokerId) -> Option<(StrBytes, i32)>,
 ) {
     let partitions = response.responses.iter();
     let mut leaders: Vec<BrokerId> = partitions
@@ -30,7 +30,7 @@ pub(super) fn locate(
     leaders.sort_unstable();
     leaders.dedup();
     let endpoint = |id| {
-        let (host, port) = at(id)?;
+        let (host, port) = address_of(id)?;
         let endpoint = NodeEndpoint::default().with_node_id(id);
         Some(endpoint.with_host(host).with_port(port))
     };
@@ -46,20 +46,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leaders_are_named_by_partition_and_located_once() {
+    fn leader_hints_are_per_partition_and_endpoints_are_deduplicated() {
         let mut topic = TopicProduceResponse::default();
         for index in 0..3 {
             let mut partition = PartitionProduceResponse::default().with_index(index);
             if index > 0 {
                 partition.error_code = 6;
-                name(&mut partition, (BrokerId(7), 4 + index));
+                set_current_leader(&mut partition, (BrokerId(7), 4 + index));
             }
             topic.partition_responses.push(partition);
         }
         let mut response = ProduceResponse::default().with_responses(vec![topic]);
         let host = StrBytes::from_static_str("here");
-        locate(&mut response, |_| Some((host.clone(), 9092)));
-        for (version, leaders, located) in [
+        set_endpoints(&mut response, |_| Some((host.clone(), 9092)));
+        for (version, leaders, endpoints) in [
             (9, [(-1, -1); 3], 0),
             (10, [(-1, -1), (7, 5), (7, 6)], 1),
             (13, [(-1, -1), (7, 5), (7, 6)], 1),
@@ -68,10 +68,10 @@ mod tests {
             response.encode(&mut bytes, version).unwrap();
             let decoded = ProduceResponse::decode(&mut bytes.freeze(), version).unwrap();
             let partitions = decoded.responses[0].partition_responses.iter();
-            let named = partitions.map(|p| &p.current_leader);
-            let named: Vec<_> = named.map(|l| (l.leader_id.0, l.leader_epoch)).collect();
-            assert_eq!(named, leaders, "v{version}");
-            assert_eq!(decoded.node_endpoints.len(), located, "v{version}");
+            let hints = partitions.map(|p| &p.current_leader);
+            let hints: Vec<_> = hints.map(|l| (l.leader_id.0, l.leader_epoch)).collect();
+            assert_eq!(hints, leaders, "v{version}");
+            assert_eq!(decoded.node_endpoints.len(), endpoints, "v{version}");
             for node in &decoded.node_endpoints {
                 assert_eq!((node.node_id.0, node.port), (7, 9092));
                 assert_eq!(node.host, host);

@@ -30,19 +30,19 @@ pub(crate) enum Resource {
     /// This broker.
     Broker,
     /// The cluster-wide defaults, which a broker's own configs override.
-    EveryBroker,
+    ClusterDefault,
     /// A group, which need not exist.
     Group(String),
 }
 
 /// The error code and message for a rejected resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub(crate) struct Rejection {
     pub(crate) code: ResponseError,
     pub(crate) message: String,
 }
 
-impl Refusal {
+impl Rejection {
     pub(crate) fn new(code: ResponseError, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -52,13 +52,13 @@ impl Refusal {
 }
 
 /// Parses a resource type and name.
-pub(crate) fn find(broker: &Broker, kind: i8, name: &str) -> Result<Resource, Refusal> {
-    let invalid = |message: String| Refusal::new(ResponseError::InvalidRequest, message);
+pub(crate) fn find(broker: &Broker, kind: i8, name: &str) -> Result<Resource, Rejection> {
+    let invalid = |message: String| Rejection::new(ResponseError::InvalidRequest, message);
     match kind {
         TOPIC => Ok(Resource::Topic(name.to_owned())),
         GROUP if name.is_empty() => Err(invalid("The group id must not be empty".to_owned())),
         GROUP => Ok(Resource::Group(name.to_owned())),
-        BROKER if name.is_empty() => Ok(Resource::EveryBroker),
+        BROKER if name.is_empty() => Ok(Resource::ClusterDefault),
         BROKER => match name.parse::<i32>() {
             Ok(id) if id == broker.id().0 => Ok(Resource::Broker),
             Ok(id) => Err(invalid(format!(
@@ -76,9 +76,9 @@ pub(crate) fn find(broker: &Broker, kind: i8, name: &str) -> Result<Resource, Re
 }
 
 /// Whether this is a valid resource of a type that has no configs here.
-pub(crate) fn has_no_configs(broker: &Broker, kind: i8, name: &str) -> Result<bool, Refusal> {
+pub(crate) fn has_no_configs(broker: &Broker, kind: i8, name: &str) -> Result<bool, Rejection> {
     match kind {
-        BROKER_LOGGER | CLIENT_METRICS if name.is_empty() => Err(Refusal::new(
+        BROKER_LOGGER | CLIENT_METRICS if name.is_empty() => Err(Rejection::new(
             ResponseError::InvalidRequest,
             "The resource name must not be empty",
         )),
@@ -117,7 +117,7 @@ pub(crate) async fn alter(
     name: &str,
     change: Change,
     validate_only: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     // A rejected resource never awaits, so a request with many would otherwise block the thread.
     tokio::task::yield_now().await;
     // The controller also alters the configs of other brokers.
@@ -131,11 +131,11 @@ pub(crate) async fn alter(
     match find(broker, kind, name)? {
         Resource::Topic(name) => alter_topic(broker, &name, change, validate_only).await,
         Resource::Broker => alter_broker(broker, Some(broker.id().0), change, validate_only).await,
-        Resource::EveryBroker => alter_broker(broker, None, change, validate_only).await,
+        Resource::ClusterDefault => alter_broker(broker, None, change, validate_only).await,
         Resource::Group(group) => {
             let change = move |current: &_| change.apply(current, |_| None);
             let altered = broker.alter_group_configs(&group, change, validate_only);
-            altered.await.map_err(|error| refuse(&error))
+            altered.await.map_err(|error| reject(&error))
         }
     }
 }
@@ -145,14 +145,14 @@ async fn alter_broker(
     id: Option<i32>,
     change: Change,
     validate_only: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let change = move |current: &_| change.apply(current, keys::find_dynamic);
     let altered = broker.alter_broker_configs(id, change, validate_only);
-    altered.await.map_err(|error| refuse(&error))
+    altered.await.map_err(|error| reject(&error))
 }
 
-fn refuse(error: &TopicError) -> Refusal {
-    Refusal::new(error_code::topic(error), error.to_string())
+fn reject(error: &TopicError) -> Rejection {
+    Rejection::new(error_code::topic(error), error.to_string())
 }
 
 /// Checks in Kafka's order: the name, the configs, then whether the topic exists.
@@ -161,9 +161,9 @@ async fn alter_topic(
     name: &str,
     change: Change,
     validate_only: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     if name.is_empty() {
-        return Err(Refusal::new(
+        return Err(Rejection::new(
             ResponseError::InvalidRequest,
             "The topic name must not be empty. To change topic defaults, alter the broker's \
              configs.",
@@ -171,16 +171,19 @@ async fn alter_topic(
     }
     if !broker.valid_topic_name(name) {
         let message = format!("Topic name is invalid: {name:?}");
-        return Err(Refusal::new(ResponseError::InvalidTopicException, message));
+        return Err(Rejection::new(
+            ResponseError::InvalidTopicException,
+            message,
+        ));
     }
     let Some(topic) = broker.topic_by_name(&StrBytes::from_string(name.to_owned())) else {
         let configs = change
             .apply(&BTreeMap::new(), keys::find)
-            .map_err(|error| refuse(&error))?;
+            .map_err(|error| reject(&error))?;
         broker
             .check_topic_configs(&configs)
-            .map_err(|error| refuse(&error))?;
-        return Err(Refusal::new(
+            .map_err(|error| reject(&error))?;
+        return Err(Rejection::new(
             ResponseError::UnknownTopicOrPartition,
             format!("The topic {name} does not exist."),
         ));
@@ -190,26 +193,26 @@ async fn alter_topic(
         move |current| change.apply(current, keys::find),
         validate_only,
     );
-    altered.await.map_err(|error| refuse(&error))
+    altered.await.map_err(|error| reject(&error))
 }
 
 /// Resources that a request names more than once.
-pub(crate) fn repeated<'a>(
+pub(crate) fn duplicates<'a>(
     resources: impl Iterator<Item = (i8, &'a StrBytes)>,
 ) -> BTreeSet<(i8, StrBytes)> {
     let mut seen = BTreeSet::new();
-    let mut repeated = BTreeSet::new();
+    let mut duplicates = BTreeSet::new();
     for (kind, name) in resources {
         if !seen.insert((kind, name)) {
-            repeated.insert((kind, name.clone()));
+            duplicates.insert((kind, name.clone()));
         }
     }
-    repeated
+    duplicates
 }
 
 /// The error for a duplicate resource.
-pub(crate) fn once_only() -> Refusal {
-    Refusal::new(
+pub(crate) fn duplicate_error() -> Rejection {
+    Rejection::new(
         ResponseError::InvalidRequest,
         "The request contains duplicate resources.",
     )
@@ -218,22 +221,22 @@ pub(crate) fn once_only() -> Refusal {
 /// Rejects a resource with duplicate config keys, or with a null where a value is required.
 pub(crate) fn check_entries<'a>(
     entries: impl Iterator<Item = (&'a StrBytes, bool)>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let mut seen = BTreeSet::new();
     let mut without_value = Vec::new();
-    let mut twice = false;
+    let mut has_duplicate = false;
     for (name, has_value) in entries {
-        twice |= !seen.insert(name);
+        has_duplicate |= !seen.insert(name);
         if !has_value {
             without_value.push(name.as_str());
         }
     }
-    let why = if twice {
+    let why = if has_duplicate {
         "The resource contains duplicate config keys.".to_owned()
     } else if without_value.is_empty() {
         return Ok(());
     } else {
         format!("Null value not supported for: {}", without_value.join(", "))
     };
-    Err(Refusal::new(ResponseError::InvalidRequest, why))
+    Err(Rejection::new(ResponseError::InvalidRequest, why))
 }

@@ -10,7 +10,7 @@ use crate::handlers::text;
 use crate::protocol::api::{ApiRequest, ApiResponse};
 
 /// Returns the response, or `KAFKA_STORAGE_ERROR (56)` if the write to the volume failed.
-pub(crate) fn unless_written(
+pub(crate) fn or_storage_error(
     request: &ApiRequest,
     outcome: Result<ApiResponse, NodeError>,
 ) -> ApiResponse {

@@ -3,7 +3,7 @@
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
-use super::config_resource::Refusal;
+use super::config_resource::Rejection;
 use super::txn_request::is_from_cluster;
 use crate::broker::Broker;
 use crate::config::mirror::{allowed_hosts, is_mirror_config};
@@ -11,7 +11,7 @@ use crate::protocol::api::RequestContext;
 use crate::protocol::import::HOSTS_CONFIG;
 
 /// An import bypasses sequence and fence checks, so it is not open to every client.
-pub(crate) fn authorize(broker: &Broker, context: &RequestContext) -> Result<(), Refusal> {
+pub(crate) fn authorize(broker: &Broker, context: &RequestContext) -> Result<(), Rejection> {
     let Some(peer) = context
         .connection
         .peer
@@ -21,7 +21,10 @@ pub(crate) fn authorize(broker: &Broker, context: &RequestContext) -> Result<(),
     };
     if broker.has_authorizer() {
         let why = "managing mirror topics needs Alter or ClusterAction on the cluster";
-        return Err(Refusal::new(ResponseError::ClusterAuthorizationFailed, why));
+        return Err(Rejection::new(
+            ResponseError::ClusterAuthorizationFailed,
+            why,
+        ));
     }
     let peer = peer.ip().to_canonical();
     let allowed = allowed_hosts(&broker.config().settings).unwrap_or_default();
@@ -30,7 +33,10 @@ pub(crate) fn authorize(broker: &Broker, context: &RequestContext) -> Result<(),
     }
     let why =
         format!("{peer} may not manage mirror topics; add it to {HOSTS_CONFIG} on every broker");
-    Err(Refusal::new(ResponseError::ClusterAuthorizationFailed, why))
+    Err(Rejection::new(
+        ResponseError::ClusterAuthorizationFailed,
+        why,
+    ))
 }
 
 /// Calls [`authorize`] if the request names a mirror config.
@@ -38,7 +44,7 @@ pub(crate) fn authorize_configs<'a>(
     broker: &Broker,
     context: &RequestContext,
     mut names: impl Iterator<Item = &'a StrBytes>,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     if names.any(|name| is_mirror_config(name)) {
         authorize(broker, context)?;
     }

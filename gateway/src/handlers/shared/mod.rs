@@ -2,7 +2,7 @@
 
 pub(crate) mod config_resource;
 pub(crate) mod failed;
-pub(super) mod led;
+pub(super) mod leadership;
 pub(super) mod mirror;
 pub(super) mod new_offsets;
 pub(super) mod operations;

@@ -11,7 +11,7 @@ use crate::broker::{Broker, HostedTopic};
 use crate::handlers::shared_text;
 
 /// One offset as a client sends it.
-pub(crate) struct Asked<'a> {
+pub(crate) struct RequestedOffset<'a> {
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     pub(crate) leader_epoch: i32,
@@ -19,29 +19,30 @@ pub(crate) struct Asked<'a> {
 }
 
 /// A partition index, with an error code if it failed validation.
-type Judged = (i32, Option<ResponseError>);
+type PartitionOutcome = (i32, Option<ResponseError>);
 
 /// Validation results by topic, in request order.
-pub(crate) struct Outcomes(Vec<(TopicName, Vec<Judged>)>);
+pub(crate) struct Outcomes(Vec<(TopicName, Vec<PartitionOutcome>)>);
 
 /// Validates every offset, and appends the valid ones to `offsets`.
-pub(crate) fn judge<'a, P: Iterator<Item = Asked<'a>>>(
+pub(crate) fn validate<'a, P: Iterator<Item = RequestedOffset<'a>>>(
     broker: &Broker,
     topics: impl Iterator<Item = (&'a TopicName, P)>,
     offsets: &mut Vec<NewOffset>,
 ) -> Outcomes {
     let metadata_max = broker.config().groups.offsets.metadata_max_bytes;
     let mut outcomes = Vec::new();
-    for (topic, asked) in topics {
+    for (topic, requested) in topics {
         let hosted = broker.topic_by_name(topic);
         let name: Arc<str> = shared_text(topic);
         let mut partitions = Vec::new();
-        for asked in asked {
-            let exists = |hosted: &&Arc<HostedTopic>| hosted.partition(asked.partition).is_some();
+        for requested in requested {
+            let exists =
+                |hosted: &&Arc<HostedTopic>| hosted.partition(requested.partition).is_some();
             let code = match hosted.as_ref().filter(exists) {
                 None => Some(ResponseError::UnknownTopicOrPartition),
                 Some(_)
-                    if asked
+                    if requested
                         .metadata
                         .is_some_and(|text| is_longer(text, metadata_max)) =>
                 {
@@ -51,15 +52,15 @@ pub(crate) fn judge<'a, P: Iterator<Item = Asked<'a>>>(
                     offsets.push(NewOffset {
                         topic: Arc::clone(&name),
                         topic_id: hosted.id,
-                        partition: asked.partition,
-                        offset: asked.offset,
-                        leader_epoch: Some(asked.leader_epoch).filter(|epoch| *epoch >= 0),
-                        metadata: asked.metadata.map_or_else(|| "".into(), shared_text),
+                        partition: requested.partition,
+                        offset: requested.offset,
+                        leader_epoch: Some(requested.leader_epoch).filter(|epoch| *epoch >= 0),
+                        metadata: requested.metadata.map_or_else(|| "".into(), shared_text),
                     });
                     None
                 }
             };
-            partitions.push((asked.partition, code));
+            partitions.push((requested.partition, code));
         }
         // Copied, so that the name does not keep the request's buffer alive.
         outcomes.push((TopicName(crate::handlers::text(topic)), partitions));
@@ -87,10 +88,10 @@ impl Outcomes {
         failed: Option<ResponseError>,
     ) -> impl Iterator<Item = (TopicName, impl Iterator<Item = (i32, i16)>)> {
         self.0.into_iter().map(move |(name, partitions)| {
-            let codes = partitions.into_iter().map(move |(index, own)| {
-                let code = match own {
-                    Some(ResponseError::UnknownTopicOrPartition) => own,
-                    own => failed.or(own),
+            let codes = partitions.into_iter().map(move |(index, partition_error)| {
+                let code = match partition_error {
+                    Some(ResponseError::UnknownTopicOrPartition) => partition_error,
+                    partition_error => failed.or(partition_error),
                 };
                 (index, code.map_or(0, |code| code.code()))
             });

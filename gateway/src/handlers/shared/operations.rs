@@ -1,7 +1,7 @@
 //! The ACL operations of each resource type, as `authorized_operations` bit fields.
 
 /// The value when the client did not request authorized operations.
-pub(crate) const NOT_GIVEN: i32 = i32::MIN;
+pub(crate) const OMITTED: i32 = i32::MIN;
 /// On the cluster: create, alter, describe, cluster action, describe and alter configs, idempotent
 /// write.
 pub(crate) const CLUSTER: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);

@@ -16,13 +16,13 @@ use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 /// Polls the response future once, so that its state change is queued before the connection's next
 /// request is read and the two can share a write. The rest runs while the request holds its turn
 /// (`crate::protocol::turns`), which delays later requests for the same transactional ID.
-pub(crate) fn begun(
-    answer: impl Future<Output = ApiResponse> + Send + 'static,
+pub(crate) fn start(
+    response: impl Future<Output = ApiResponse> + Send + 'static,
 ) -> Staged<ApiResponse> {
-    let mut answer: BoxFuture<'static, ApiResponse> = Box::pin(answer);
-    match (&mut answer).now_or_never() {
-        Some(answer) => Staged::Now(answer),
-        None => Staged::Later(answer),
+    let mut response: BoxFuture<'static, ApiResponse> = Box::pin(response);
+    match (&mut response).now_or_never() {
+        Some(response) => Staged::Now(response),
+        None => Staged::Later(response),
     }
 }
 
@@ -56,17 +56,17 @@ pub(crate) fn session(pid: ProducerId, epoch: i16) -> Session {
 /// the broker's host. Simulated connections have no address and always pass.
 pub(crate) fn is_from_cluster(broker: &Broker, context: &RequestContext) -> bool {
     if broker.has_authorizer() {
-        return broker.access(context).may_administer();
+        return broker.access(context).authorize_admin();
     }
     let connection = &context.connection;
     let peer = connection.peer.map(|peer| peer.ip());
     let local = connection.local.map(|local| local.ip());
-    peer.is_none_or(|peer| is_own_host(peer, local))
+    peer.is_none_or(|peer| is_same_host(peer, local))
 }
 
 /// Whether a client is on the broker's host. A local client that connects to a non-loopback
 /// address, such as the advertised one, has that same address as its source.
-fn is_own_host(peer: IpAddr, local: Option<IpAddr>) -> bool {
+fn is_same_host(peer: IpAddr, local: Option<IpAddr>) -> bool {
     let peer = peer.to_canonical();
     peer.is_loopback() || local.is_some_and(|local| local.to_canonical() == peer)
 }
@@ -81,8 +81,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_comes_from_the_address_it_connects_to_is_on_the_own_host() {
-        for (peer, local, own) in [
+    fn client_is_local_if_loopback_or_source_equals_destination() {
+        for (peer, local, expected) in [
             ("127.0.0.1", "127.0.0.1", true),
             ("::1", "::1", true),
             ("::ffff:127.0.0.1", "::ffff:127.0.0.1", true),
@@ -94,8 +94,8 @@ mod tests {
             ("fd00::6", "fd00::5", false),
         ] {
             let (peer, local) = (peer.parse().unwrap(), local.parse().ok());
-            assert_eq!(is_own_host(peer, local), own, "{peer} to {local:?}");
+            assert_eq!(is_same_host(peer, local), expected, "{peer} to {local:?}");
         }
-        assert!(!is_own_host("10.0.0.5".parse().unwrap(), None));
+        assert!(!is_same_host("10.0.0.5".parse().unwrap(), None));
     }
 }

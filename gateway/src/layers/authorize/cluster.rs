@@ -9,7 +9,7 @@ use crate::handlers::shared::failed::failed;
 use crate::protocol::api::ApiRequest;
 
 pub(super) fn describe_configs(c: &Check<'_>, request: &mut kp::DescribeConfigsRequest) -> Ruling {
-    sift!(
+    authorize_each!(
         request.resources,
         |it| c.need_on_configs(DescribeConfigs, it.resource_type, &it.resource_name),
         DescribeConfigs.results,

@@ -15,17 +15,17 @@ pub(super) fn find_coordinator(
     request: &mut kp::FindCoordinatorRequest,
 ) -> Result<Ruling, ResponseError> {
     let key_type = request.key_type;
-    let judge = |key: &str| match key_type {
+    let authorize = |key: &str| match key_type {
         0 => c.need(Describe, Group, key),
         1 => c.need(Describe, TransactionalId, key),
         _ => c.need_on_cluster(ClusterAction),
     };
     if c.version < 4 {
-        return judge(&request.key).map(|()| Ruling::Pass);
+        return authorize(&request.key).map(|()| Ruling::Pass);
     }
-    Ok(sift!(
+    Ok(authorize_each!(
         request.coordinator_keys,
-        |key| judge(key),
+        |key| authorize(key),
         FindCoordinator.coordinators,
         |result, code| {
             (result.key, result.error_code, result.error_message) = (key, code, None);
@@ -49,7 +49,7 @@ pub(super) fn consumer_describe(
     c: &Check<'_>,
     request: &mut kp::ConsumerGroupDescribeRequest,
 ) -> Ruling {
-    let ruling = sift!(
+    let ruling = authorize_each!(
         request.group_ids,
         |id| c.need(Describe, Group, id),
         ConsumerGroupDescribe.groups,
@@ -61,7 +61,7 @@ pub(super) fn consumer_describe(
         let members = it.members.iter();
         let is_allowed = (members.flat_map(|it| [&it.assignment, &it.target_assignment]))
             .flat_map(|it| &it.topic_partitions)
-            .all(|it| access.may(Describe, Topic, &it.topic_name));
+            .all(|it| access.authorize(Describe, Topic, &it.topic_name));
         if !is_allowed {
             *it = DescribedGroup::default()
                 .with_group_id(it.group_id.clone())
@@ -75,7 +75,7 @@ pub(super) fn consumer_describe(
 }
 
 pub(super) fn describe(c: &Check<'_>, request: &mut kp::DescribeGroupsRequest) -> Ruling {
-    let ruling = sift!(
+    let ruling = authorize_each!(
         request.groups,
         |id| c.need(Describe, Group, id),
         DescribeGroups.groups,
@@ -88,17 +88,17 @@ pub(super) fn describe(c: &Check<'_>, request: &mut kp::DescribeGroupsRequest) -
 }
 
 pub(super) fn list(c: &Check<'_>) -> Ruling {
-    if c.access.has_on_cluster(Describe) {
+    if c.access.allows_on_cluster(Describe) {
         return Ruling::Pass;
     }
     let access = c.access.clone();
     Ruling::Amend(amend!(ListGroups, |body| {
-        (body.groups).retain(|it| access.has(Describe, Group, &it.group_id));
+        (body.groups).retain(|it| access.allows(Describe, Group, &it.group_id));
     }))
 }
 
 pub(super) fn delete(c: &Check<'_>, request: &mut kp::DeleteGroupsRequest) -> Ruling {
-    sift!(
+    authorize_each!(
         request.groups_names,
         |id| c.need(Delete, Group, id),
         DeleteGroups.results,
@@ -111,10 +111,10 @@ pub(super) fn delete(c: &Check<'_>, request: &mut kp::DeleteGroupsRequest) -> Ru
 macro_rules! hide {
     ($access:ident, $topics:expr, $is_all:expr) => {
         if $is_all {
-            $topics.retain(|it| $access.has(Describe, Topic, &it.name));
+            $topics.retain(|it| $access.allows(Describe, Topic, &it.name));
         }
         let denied = $topics.iter_mut();
-        let denied = denied.filter(|it| !$access.may(Describe, Topic, &it.name));
+        let denied = denied.filter(|it| !$access.authorize(Describe, Topic, &it.name));
         for it in denied.flat_map(|it| &mut it.partitions) {
             (it.committed_offset, it.committed_leader_epoch) = (-1, -1);
             it.metadata = Some(Default::default());
@@ -130,19 +130,23 @@ pub(super) fn fetch_offsets(
     if c.version < 8 {
         c.need(Describe, Group, &request.group_id)?;
     }
-    let ruling = sift!(
+    let ruling = authorize_each!(
         request.groups,
         |it| c.need(Describe, Group, &it.group_id),
         OffsetFetch.groups,
         |result, code| (result.group_id, result.error_code) = (it.group_id, code)
     );
-    let whole = request.groups.iter().filter(|it| it.topics.is_none());
-    let whole: BTreeSet<_> = whole.map(|it| it.group_id.clone()).collect();
+    let all_topics_groups = request.groups.iter().filter(|it| it.topics.is_none());
+    let all_topics_groups: BTreeSet<_> = all_topics_groups.map(|it| it.group_id.clone()).collect();
     let (access, is_all) = (c.access.clone(), request.topics.is_none());
     Ok(ruling.after(amend!(OffsetFetch, |body| {
         hide!(access, body.topics, is_all);
         for group in &mut body.groups {
-            hide!(access, group.topics, whole.contains(&group.group_id));
+            hide!(
+                access,
+                group.topics,
+                all_topics_groups.contains(&group.group_id)
+            );
         }
     })))
 }

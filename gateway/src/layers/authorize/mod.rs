@@ -148,14 +148,14 @@ where
                         Staged::Silent | Staged::Unsaid(_) => {
                             Staged::Close(CloseReason::UnacknowledgedError(denied))
                         }
-                        answer => answer.map(amend),
+                        staged => staged.map(amend),
                     };
                     ordered
                 })));
             }
             Ok(Ruling::Respond(response)) => {
-                let answer = Staged::Now(response);
-                Ok(Ordered::new(answer, check.version, request.correlation_id))
+                let staged = Staged::Now(response);
+                Ok(Ordered::new(staged, check.version, request.correlation_id))
             }
             Err(error) => reject(check.broker, &request, error),
         };

@@ -44,7 +44,7 @@ pub(super) type Allowed = Result<(), ResponseError>;
 
 impl Check<'_> {
     pub(super) fn need(&self, operation: Operation, resource: Resource, name: &str) -> Allowed {
-        let is_allowed = self.access.may(operation, resource, name);
+        let is_allowed = self.access.authorize(operation, resource, name);
         is_allowed.then_some(()).ok_or(match resource {
             Resource::Topic => ResponseError::TopicAuthorizationFailed,
             Resource::Group => ResponseError::GroupAuthorizationFailed,
@@ -68,15 +68,18 @@ impl Check<'_> {
 
     /// Setting a mirror config requires the same permission as importing records.
     pub(super) fn need_to_set<'a>(&self, mut names: impl Iterator<Item = &'a StrBytes>) -> Allowed {
-        let is_allowed = !names.any(|name| is_mirror_config(name)) || self.access.may_administer();
+        let is_allowed = !names.any(|name| is_mirror_config(name)) || self.access.authorize_admin();
         (is_allowed.then_some(())).ok_or(ResponseError::ClusterAuthorizationFailed)
     }
 }
 
 /// Removes the denied items, and returns each with its error code.
-pub(super) fn take_denied<T>(items: &mut Vec<T>, judge: impl Fn(&T) -> Allowed) -> Vec<(T, i16)> {
+pub(super) fn take_denied<T>(
+    items: &mut Vec<T>,
+    authorize: impl Fn(&T) -> Allowed,
+) -> Vec<(T, i16)> {
     let mut codes = Vec::new();
-    let is_denied = |item: &mut T| judge(item).map_err(|it| codes.push(it.code())).is_err();
+    let is_denied = |item: &mut T| authorize(item).map_err(|it| codes.push(it.code())).is_err();
     let denied: Vec<T> = items.extract_if(.., is_denied).collect();
     denied.into_iter().zip(codes).collect()
 }
@@ -104,7 +107,7 @@ macro_rules! respond {
 
 /// Authorizes each item of a request. Denied items are removed from it and get an error entry in
 /// the response. If all are denied, the handler is skipped.
-macro_rules! sift {
+macro_rules! authorize_each {
     ($items:expr, |$item:ident| $judge:expr, $api:ident . $list:ident,
      |$result:ident, $code:ident| $fill:expr) => {{
         let denied = crate::layers::authorize::ruling::take_denied(&mut $items, |$item| $judge);
@@ -140,7 +143,7 @@ macro_rules! partitions {
 macro_rules! offsets {
     ($check:ident, $api:ident, $request:ident) => {{
         use coordinator::machine::acl::{Operation, Resource};
-        sift!(
+        authorize_each!(
             $request.topics,
             |it| $check.need(Operation::Read, Resource::Topic, &it.name),
             $api.topics,
@@ -156,7 +159,7 @@ macro_rules! offsets {
 macro_rules! alter_configs {
     ($check:ident, $api:ident, $request:ident) => {{
         let operation = coordinator::machine::acl::Operation::AlterConfigs;
-        sift!(
+        authorize_each!(
             $request.resources,
             |it| ($check.need_on_configs(operation, it.resource_type, &it.resource_name))
                 .and_then(|()| $check.need_to_set(it.configs.iter().map(|it| &it.name))),

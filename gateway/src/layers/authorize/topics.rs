@@ -31,7 +31,7 @@ pub(super) fn produce(
     {
         c.need(Write, TransactionalId, id)?;
     }
-    let ruling = sift!(
+    let ruling = authorize_each!(
         request.topic_data,
         |it| match c.version {
             13.. => c.need(Write, Topic, &name_of(c, it.topic_id)?),
@@ -54,7 +54,7 @@ pub(super) fn produce(
 }
 
 pub(super) fn list_offsets(c: &Check<'_>, request: &mut kp::ListOffsetsRequest) -> Ruling {
-    sift!(
+    authorize_each!(
         request.topics,
         |it| c.need(Describe, Topic, &it.name),
         ListOffsets.topics,
@@ -70,10 +70,10 @@ pub(super) fn leader_epochs(
     c: &Check<'_>,
     request: &mut kp::OffsetForLeaderEpochRequest,
 ) -> Ruling {
-    if c.access.has_on_cluster(ClusterAction) {
+    if c.access.allows_on_cluster(ClusterAction) {
         return Ruling::Pass;
     }
-    sift!(
+    authorize_each!(
         request.topics,
         |it| c.need(Describe, Topic, &it.topic),
         OffsetForLeaderEpoch.topics,
@@ -86,17 +86,21 @@ pub(super) fn leader_epochs(
 }
 
 pub(super) fn create(c: &Check<'_>, request: &mut kp::CreateTopicsRequest) -> Ruling {
-    let ruling = sift!(
+    let ruling = authorize_each!(
         request.topics,
-        |it| (c.access.may_create(&it.name).then_some(()).ok_or(DENIED))
-            .and_then(|()| c.need_to_set(it.configs.iter().map(|it| &it.name))),
+        |it| (c
+            .access
+            .authorize_create(&it.name)
+            .then_some(())
+            .ok_or(DENIED))
+        .and_then(|()| c.need_to_set(it.configs.iter().map(|it| &it.name))),
         CreateTopics.topics,
         |result, code| (result.name, result.error_code, result.error_message) =
             (it.name, code, None)
     );
     let (access, has_configs) = (c.access.clone(), c.version >= 5);
     ruling.after(amend!(CreateTopics, |body| for it in &mut body.topics {
-        if has_configs && it.error_code == 0 && !access.has(DescribeConfigs, Topic, &it.name) {
+        if has_configs && it.error_code == 0 && !access.allows(DescribeConfigs, Topic, &it.name) {
             (it.topic_config_error_code, it.configs) = (DENIED.code(), Some(Vec::new()));
             (it.num_partitions, it.replication_factor) = (-1, -1);
         }
@@ -105,8 +109,9 @@ pub(super) fn create(c: &Check<'_>, request: &mut kp::CreateTopicsRequest) -> Ru
 
 /// A client that may describe a topic may learn that it does not exist.
 fn may_delete(c: &Check<'_>, name: &TopicName) -> Allowed {
-    let is_missing = c.access.has(Describe, Topic, name) && c.broker.topic_by_name(name).is_none();
-    if is_missing && !c.access.has(Delete, Topic, name) {
+    let is_missing =
+        c.access.allows(Describe, Topic, name) && c.broker.topic_by_name(name).is_none();
+    if is_missing && !c.access.allows(Delete, Topic, name) {
         return Err(ResponseError::UnknownTopicOrPartition);
     }
     c.need(Delete, Topic, name)?;
@@ -114,17 +119,17 @@ fn may_delete(c: &Check<'_>, name: &TopicName) -> Allowed {
 }
 
 pub(super) fn delete(c: &Check<'_>, request: &mut kp::DeleteTopicsRequest) -> Ruling {
-    if c.access.has_on_cluster(Delete) {
+    if c.access.allows_on_cluster(Delete) {
         Ruling::Pass
     } else if c.version < 6 {
-        sift!(
+        authorize_each!(
             request.topic_names,
             |it| may_delete(c, it),
             DeleteTopics.responses,
             |result, code| (result.name, result.error_code) = (Some(it), code)
         )
     } else {
-        sift!(
+        authorize_each!(
             request.topics,
             |it| match &it.name {
                 Some(name) => may_delete(c, name),
@@ -139,7 +144,7 @@ pub(super) fn delete(c: &Check<'_>, request: &mut kp::DeleteTopicsRequest) -> Ru
 }
 
 pub(super) fn delete_records(c: &Check<'_>, request: &mut kp::DeleteRecordsRequest) -> Ruling {
-    sift!(
+    authorize_each!(
         request.topics,
         |it| c.need(Delete, Topic, &it.name),
         DeleteRecords.topics,
@@ -158,7 +163,7 @@ pub(super) fn create_partitions(
     c: &Check<'_>,
     request: &mut kp::CreatePartitionsRequest,
 ) -> Ruling {
-    sift!(
+    authorize_each!(
         request.topics,
         |it| c.need(Alter, Topic, &it.name),
         CreatePartitions.results,
@@ -167,7 +172,7 @@ pub(super) fn create_partitions(
 }
 
 pub(super) fn producers(c: &Check<'_>, request: &mut kp::DescribeProducersRequest) -> Ruling {
-    sift!(
+    authorize_each!(
         request.topics,
         |it| c.need(Read, Topic, &it.name),
         DescribeProducers.topics,

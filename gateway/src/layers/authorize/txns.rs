@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages as kp;
 
 use super::ruling::{Check, Ruling, take_denied};
-use crate::protocol::api::ADD_OF_BROKERS_FROM;
+use crate::protocol::api::ADD_PARTITIONS_BATCHED_FROM;
 
 pub(super) fn init(
     c: &Check<'_>,
@@ -25,7 +25,7 @@ pub(super) fn add_partitions(
     c: &Check<'_>,
     request: &mut kp::AddPartitionsToTxnRequest,
 ) -> Result<Ruling, ResponseError> {
-    if c.version >= ADD_OF_BROKERS_FROM {
+    if c.version >= ADD_PARTITIONS_BATCHED_FROM {
         return c.need_on_cluster(ClusterAction).map(|()| Ruling::Pass);
     }
     let id = &request.v3_and_below_transactional_id;
@@ -48,7 +48,7 @@ pub(super) fn add_partitions(
 }
 
 pub(super) fn describe(c: &Check<'_>, request: &mut kp::DescribeTransactionsRequest) -> Ruling {
-    let ruling = sift!(
+    let ruling = authorize_each!(
         request.transactional_ids,
         |id| c.need(Describe, TransactionalId, id),
         DescribeTransactions.transaction_states,
@@ -57,7 +57,7 @@ pub(super) fn describe(c: &Check<'_>, request: &mut kp::DescribeTransactionsRequ
     let access = c.access.clone();
     ruling.after(amend!(DescribeTransactions, |body| {
         for state in &mut body.transaction_states {
-            (state.topics).retain(|it| access.has(Describe, Topic, &it.topic));
+            (state.topics).retain(|it| access.allows(Describe, Topic, &it.topic));
         }
     }))
 }
@@ -66,6 +66,6 @@ pub(super) fn list(c: &Check<'_>) -> Ruling {
     let access = c.access.clone();
     Ruling::Amend(amend!(ListTransactions, |body| {
         let states = &mut body.transaction_states;
-        states.retain(|it| access.has(Describe, TransactionalId, &it.transactional_id));
+        states.retain(|it| access.allows(Describe, TransactionalId, &it.transactional_id));
     }))
 }

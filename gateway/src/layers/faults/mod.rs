@@ -18,7 +18,7 @@ use store_adapter::runtime::BoxFuture;
 use tower::{Layer, Service};
 
 use self::rule::{Effect, Rule};
-use self::subject::{Coordinated, Subject};
+use self::subject::{CoordinatorKey, Subject};
 use super::rejection::reject;
 use super::request::{DecodedRequest, Ordered};
 use crate::broker::Broker;
@@ -35,7 +35,7 @@ pub(crate) struct Injector {
     holds: Arc<Holds>,
     rules: Mutex<Vec<Rule>>,
     /// When each simulated coordinator move ends, on the monotonic clock.
-    moving: Mutex<BTreeMap<Coordinated, Duration>>,
+    moving: Mutex<BTreeMap<CoordinatorKey, Duration>>,
 }
 
 impl Faults for Injector {
@@ -78,7 +78,7 @@ impl Injector {
         let now = self.broker.env().clock.monotonic();
         let mut moving = self.moving.lock();
         moving.retain(|_, end| *end > now);
-        let coordinated = subject.coordinated();
+        let coordinated = subject.coordinator_key();
         if coordinated
             .as_ref()
             .is_some_and(|key| moving.contains_key(key))

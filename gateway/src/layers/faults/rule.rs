@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn counted_triggers() {
+    fn nth_every_and_times_select_the_matches_that_fire() {
         assert_eq!(firings(json!({}), 3), [1, 2, 3]);
         assert_eq!(firings(json!({"nth": 2}), 9), [2]);
         assert_eq!(firings(json!({"times": 2}), 9), [1, 2]);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_repeats_its_firings() {
+    fn same_seed_fires_on_the_same_matches() {
         let seeded = |seed| firings(json!({"probability": 0.25, "seed": seed}), 4_000);
         assert_eq!(seeded(1), seeded(1));
         assert_ne!(seeded(1), seeded(2));
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_could_never_work_is_rejected() {
+    fn invalid_rule_is_rejected_with_the_field_name() {
         for (fields, field) in [
             (json!({"kind": "boom"}), "kind"),
             (json!({"kind": "error"}), "code"),

@@ -31,7 +31,7 @@ pub(super) const COORDINATED: &[ApiKey] = &[
 
 /// The transactional ID or group ID that selects a request's coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Coordinated {
+pub(super) enum CoordinatorKey {
     Transaction(String),
     Group(String),
 }
@@ -95,13 +95,13 @@ impl<'a> Subject<'a> {
         Some(format!("{name} {version}"))
     }
 
-    pub(super) fn coordinated(&self) -> Option<Coordinated> {
+    pub(super) fn coordinator_key(&self) -> Option<CoordinatorKey> {
         COORDINATED.iter().find(|api| **api as i16 == self.key)?;
         match (self.request, self.group) {
-            (ApiRequest::AddOffsetsToTxn(_), _) | (_, None) => {
-                Some(Coordinated::Transaction(self.transactional_id?.to_owned()))
-            }
-            (_, Some(group)) => Some(Coordinated::Group(group.to_owned())),
+            (ApiRequest::AddOffsetsToTxn(_), _) | (_, None) => Some(CoordinatorKey::Transaction(
+                self.transactional_id?.to_owned(),
+            )),
+            (_, Some(group)) => Some(CoordinatorKey::Group(group.to_owned())),
         }
     }
 

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::net::frame::Pace;
+use crate::net::frame::ReadProgress;
 use crate::protocol::admitted::Admitted;
-use crate::protocol::request_budget::{PARTS, Parts};
+use crate::protocol::request_budget::{POOL_COUNT, PoolSet};
 
 /// Bytes that a client must read per [`PROGRESS_TIME`] while other connections wait for memory.
 pub(super) const PROGRESS: usize = 64 * 1024;
 const PROGRESS_TIME: Duration = Duration::from_secs(5);
 /// A client that reads slowly is evicted for its request memory only if it holds at least this many
 /// bytes in a contended pool.
-const HOLDS_MIN: usize = 64 * 1024;
+const HELD_BYTES_MIN: usize = 64 * 1024;
 
 /// A connection's progress, updated by its reader and writer and checked by the sweeper.
 #[derive(Debug)]
@@ -28,11 +28,11 @@ pub struct Activity {
     /// there is none.
     slow_since_ms: AtomicU64,
     /// Number of responses not yet written.
-    pub(super) owed: AtomicUsize,
+    pub(super) pending_responses: AtomicUsize,
     /// Bytes held by requests whose responses are not yet written, per pool of the request budget.
-    holds: [AtomicUsize; PARTS],
+    held_bytes: [AtomicUsize; POOL_COUNT],
     /// Progress of the request being received.
-    pub(super) pace: Arc<Pace>,
+    pub(super) read_progress: Arc<ReadProgress>,
     /// Whether the reader task has ended.
     pub(super) read_ended: AtomicBool,
     /// Closes the connection immediately.
@@ -58,17 +58,17 @@ pub struct Contended {
     /// Whether the response budget has waiters.
     pub answers: bool,
     /// The pools of the request budget that have waiters.
-    pub requests: Parts,
+    pub requests: PoolSet,
 }
 
 /// Request bytes per pool of the request budget.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Holds([usize; PARTS]);
+pub(super) struct HeldBytes([usize; POOL_COUNT]);
 
-impl Holds {
+impl HeldBytes {
     /// Attributes a request's `bytes` to every pool in which `admitted` has a reservation.
     pub(super) fn new(bytes: usize, admitted: &Admitted) -> Self {
-        let each = admitted.parts().each();
+        let each = admitted.pools().each();
         Self(each.map(|holds| if holds { bytes } else { 0 }))
     }
 
@@ -86,17 +86,22 @@ impl Activity {
             last_ms: AtomicU64::new(ms(now)),
             blocked_since_ms: AtomicU64::new(0),
             slow_since_ms: AtomicU64::new(0),
-            owed: AtomicUsize::new(0),
-            holds: <[AtomicUsize; PARTS]>::default(),
-            pace: Arc::default(),
+            pending_responses: AtomicUsize::new(0),
+            held_bytes: <[AtomicUsize; POOL_COUNT]>::default(),
+            read_progress: Arc::default(),
             read_ended: AtomicBool::new(false),
             kill,
         }
     }
 
     /// A token that is cancelled when the connection closes.
-    pub fn ending(&self) -> CancellationToken {
+    pub fn close_token(&self) -> CancellationToken {
         self.kill.clone()
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn ending(&self) -> CancellationToken {
+        self.close_token()
     }
 
     /// Closes the connection if it is idle, stalled, or slow while it holds `contended` memory, and
@@ -111,21 +116,23 @@ impl Activity {
     ) -> Option<Eviction> {
         let since = |at: &AtomicU64| ms(now).saturating_sub(at.load(Ordering::Relaxed));
         let blocked = self.blocked_since_ms.load(Ordering::Relaxed) != 0;
-        let held = contended.requests.each().into_iter().zip(&self.holds);
-        let mut held = held.filter(|(wanted, _)| *wanted);
-        let holds = held.any(|(_, bytes)| bytes.load(Ordering::Relaxed) >= HOLDS_MIN);
-        let wanted = contended.answers || holds;
-        let slow = wanted && self.slow_since_ms.load(Ordering::Relaxed) != 0;
-        let waits = self.owed.load(Ordering::Relaxed) > 0;
-        let waits = waits && !self.read_ended.load(Ordering::Relaxed);
-        let idles = since(&self.last_ms).min(ms(now).saturating_sub(self.pace.came_ms()));
+        let held = contended.requests.each().into_iter().zip(&self.held_bytes);
+        let mut held = held.filter(|(is_contended, _)| *is_contended);
+        let holds_contended =
+            held.any(|(_, bytes)| bytes.load(Ordering::Relaxed) >= HELD_BYTES_MIN);
+        let is_contended = contended.answers || holds_contended;
+        let slow = is_contended && self.slow_since_ms.load(Ordering::Relaxed) != 0;
+        let awaits_response = self.pending_responses.load(Ordering::Relaxed) > 0;
+        let awaits_response = awaits_response && !self.read_ended.load(Ordering::Relaxed);
+        let idle_ms =
+            since(&self.last_ms).min(ms(now).saturating_sub(self.read_progress.last_received_ms()));
         let eviction = if blocked && since(&self.blocked_since_ms) >= ms(stuck) {
             Eviction::Stuck
         } else if slow && since(&self.slow_since_ms) >= ms(PROGRESS_TIME) {
             Eviction::Hoarding
-        } else if self.pace.is_slow(now, contended.requests) {
+        } else if self.read_progress.is_slow(now, contended.requests) {
             Eviction::Dribbling
-        } else if !waits && idles >= ms(idle) {
+        } else if !awaits_response && idle_ms >= ms(idle) {
             Eviction::Idle
         } else {
             return None;
@@ -139,25 +146,25 @@ impl Activity {
     }
 
     /// Attributes request memory to this connection.
-    pub(super) fn hold(&self, more: Holds) {
-        for (sum, bytes) in self.holds.iter().zip(more.0) {
+    pub(super) fn hold(&self, more: HeldBytes) {
+        for (sum, bytes) in self.held_bytes.iter().zip(more.0) {
             sum.fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
     /// Reverses [`Activity::hold`].
-    pub(super) fn release(&self, less: Holds) {
-        for (sum, bytes) in self.holds.iter().zip(less.0) {
+    pub(super) fn release(&self, less: HeldBytes) {
+        for (sum, bytes) in self.held_bytes.iter().zip(less.0) {
             sum.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 
-    pub(super) fn slow(&self, since: Option<Duration>) {
+    pub(super) fn set_slow_since(&self, since: Option<Duration>) {
         let since = since.map_or(0, |at| ms(at).max(1));
         self.slow_since_ms.store(since, Ordering::Relaxed);
     }
 
-    pub(super) fn blocked(&self, since: Option<Duration>) {
+    pub(super) fn set_blocked_since(&self, since: Option<Duration>) {
         let since = since.map_or(0, |at| ms(at).max(1));
         self.blocked_since_ms.store(since, Ordering::Relaxed);
     }
@@ -172,14 +179,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_is_idle_when_neither_side_moves() {
+    fn connection_is_idle_without_reads_or_writes() {
         const IDLE: Duration = Duration::from_mins(10);
         let at = Duration::from_secs;
         let activity = Activity::new(at(100), CancellationToken::new());
         let evicted = |now| activity.sweep(at(now), IDLE, IDLE, Contended::default());
         assert_eq!(evicted(699), None);
         // A partial frame counts as activity.
-        activity.pace.came(at(650));
+        activity.read_progress.record_received(at(650));
         assert_eq!(evicted(1249), None);
         activity.touch(at(1200));
         assert_eq!(evicted(1799), None);
@@ -187,22 +194,22 @@ mod tests {
     }
 
     #[test]
-    fn who_hoards_makes_way_for_those_who_want_what_it_holds() {
+    fn slow_reader_is_evicted_only_if_it_holds_contended_memory() {
         const IDLE: Duration = Duration::from_mins(10);
         let at = Duration::from_secs;
-        let [large, huge] = [0b010, 0b100].map(Parts::from_bits);
+        let [large, huge] = [0b010, 0b100].map(PoolSet::from_bits);
         let activity = Activity::new(at(100), CancellationToken::new());
-        let of_large = Holds([0, HOLDS_MIN, 0]);
-        activity.hold(of_large);
-        activity.slow(Some(at(100)));
+        let in_large_pool = HeldBytes([0, HELD_BYTES_MIN, 0]);
+        activity.hold(in_large_pool);
+        activity.set_slow_since(Some(at(100)));
         let evicted = |requests| {
             let answers = false;
             activity.sweep(at(105), IDLE, IDLE, Contended { answers, requests })
         };
         assert_eq!(evicted(huge), None);
-        activity.release(of_large);
+        activity.release(in_large_pool);
         assert_eq!(evicted(large), None);
-        activity.hold(of_large);
+        activity.hold(in_large_pool);
         assert_eq!(evicted(large | huge), Some(Eviction::Hoarding));
     }
 }

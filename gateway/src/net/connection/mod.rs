@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 pub use activity::{Activity, Contended, Eviction};
 pub use sender::Senders;
 
-use self::activity::{Holds, PROGRESS};
+use self::activity::{HeldBytes, PROGRESS};
 use self::outgoing::Outgoing;
 use self::reader::Reader;
 use crate::layers::observe::Timing;
@@ -44,11 +44,11 @@ use crate::layers::rescue::second_stage;
 pub use crate::metrics::LogLimit;
 use crate::metrics::Metrics;
 use crate::net::frame::{Encrypted, FrameReader};
-use crate::net::order::{Line, Settled};
+use crate::net::order::{Pipeline, Settled};
 use crate::protocol::admitted::Admitted;
-use crate::protocol::answer_budget::{AnswerBudget, AnswerRoom};
 use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
 use crate::protocol::request_budget::{Admission, ByteBudget};
+use crate::protocol::response_budget::{ResponseBudget, ResponseReservation};
 use crate::protocol::wire::codec::{self, EncodedReply};
 use crate::stack::{Ordered, Stack};
 
@@ -67,7 +67,7 @@ pub struct Shared {
     /// Memory budget for requests.
     pub budget: ByteBudget,
     /// Memory budget for large responses.
-    pub answers: AnswerBudget,
+    pub answers: ResponseBudget,
     /// Maximum request size in bytes.
     pub frame_max: usize,
     /// Threads that send response data from files.
@@ -111,21 +111,21 @@ pub(super) fn stream_tasks(
         }
     };
     let (outcomes, queue) = mpsc::channel(PIPELINE_MAX);
-    let (line, settled) = Line::new();
+    let (pipeline, settled) = Pipeline::new();
     let frames = FrameReader::new(
         read,
         shared.frame_max,
         Admission::new(shared.budget.clone()),
         Arc::clone(&shared.clock),
-        Arc::clone(&activity.pace),
+        Arc::clone(&activity.read_progress),
     );
     let reader = Reader {
         frames,
         context: Arc::clone(&context),
         stack,
         outcomes,
-        line,
-        unsaid: FuturesUnordered::new(),
+        pipeline,
+        unacknowledged: FuturesUnordered::new(),
         shared: shared.clone(),
         activity: Arc::clone(activity),
     };
@@ -147,7 +147,7 @@ impl Shared {
     }
 }
 
-fn closed(context: &ConnectionContext, shared: &Shared, reason: &CloseReason) {
+fn report_close(context: &ConnectionContext, shared: &Shared, reason: &CloseReason) {
     if *reason == CloseReason::Over {
         // The client disconnected, or the reason has already been logged.
         return;
@@ -172,38 +172,38 @@ fn is_disconnect(error: &io::Error) -> bool {
 }
 
 /// An ordered request, queued for the writer to send its response.
-struct Owed {
+struct Queued {
     ordered: Ordered,
     /// Request bytes attributed to this connection until the response is written.
-    holds: Holds,
+    holds: HeldBytes,
 }
 
 /// A request that the writer has dequeued, with its response and its memory reservation.
 struct Pending {
-    answer: Answer,
+    response: ResponseState,
     version: i16,
     correlation_id: i32,
     admitted: Admitted,
-    holds: Holds,
+    holds: HeldBytes,
     timing: Option<Timing>,
 }
 
-enum Answer {
+enum ResponseState {
     Ready(Result<ApiResponse, CloseReason>),
     Later(BoxFuture<'static, ApiResponse>),
 }
 
 impl Pending {
-    fn new(Owed { ordered, holds }: Owed) -> Self {
+    fn new(Queued { ordered, holds }: Queued) -> Self {
         let answer = match ordered.answer {
-            Staged::Now(response) => Answer::Ready(Ok(response)),
-            Staged::Later(answer) | Staged::Parked(answer) => Answer::Later(answer),
-            Staged::Close(reason) => Answer::Ready(Err(reason)),
+            Staged::Now(response) => ResponseState::Ready(Ok(response)),
+            Staged::Later(future) | Staged::Parked(future) => ResponseState::Later(future),
+            Staged::Close(reason) => ResponseState::Ready(Err(reason)),
             // The reader never queues a request that has no response (acks=0).
-            Staged::Silent | Staged::Unsaid(_) => Answer::Ready(Err(CloseReason::Internal)),
+            Staged::Silent | Staged::Unsaid(_) => ResponseState::Ready(Err(CloseReason::Internal)),
         };
         Self {
-            answer,
+            response: answer,
             version: ordered.version,
             correlation_id: ordered.correlation_id,
             admitted: ordered.admitted,
@@ -214,8 +214,8 @@ impl Pending {
 
     /// Waits until the response is ready. Cancel safe.
     async fn settle(&mut self) {
-        if let Answer::Later(answer) = &mut self.answer {
-            self.answer = Answer::Ready(second_stage(answer).await);
+        if let ResponseState::Later(future) = &mut self.response {
+            self.response = ResponseState::Ready(second_stage(future).await);
         }
     }
 }
@@ -225,29 +225,35 @@ impl Pending {
 struct Batch {
     out: Outgoing,
     admitted: SmallVec<[Admitted; PIPELINE_MAX]>,
-    rooms: SmallVec<[AnswerRoom; PIPELINE_MAX]>,
+    reservations: SmallVec<[ResponseReservation; PIPELINE_MAX]>,
     bytes: usize,
-    answers: usize,
-    holds: Holds,
+    responses: usize,
+    holds: HeldBytes,
 }
 
 impl Batch {
-    fn push(&mut self, reply: EncodedReply, room: AnswerRoom, admitted: Admitted, holds: Holds) {
+    fn push(
+        &mut self,
+        reply: EncodedReply,
+        reservation: ResponseReservation,
+        admitted: Admitted,
+        holds: HeldBytes,
+    ) {
         self.bytes += reply.len();
-        self.answers += 1;
+        self.responses += 1;
         self.holds.add(holds);
         self.out.extend(reply.segments);
         self.admitted.push(admitted);
-        self.rooms.push(room);
+        self.reservations.push(reservation);
     }
 
     fn clear(&mut self) {
         self.out.clear();
         self.admitted.clear();
-        self.rooms.clear();
+        self.reservations.clear();
         self.bytes = 0;
-        self.answers = 0;
-        self.holds = Holds::default();
+        self.responses = 0;
+        self.holds = HeldBytes::default();
     }
 }
 
@@ -259,7 +265,7 @@ enum Sink {
 struct Writer {
     half: Sink,
     context: Arc<ConnectionContext>,
-    queue: mpsc::Receiver<Owed>,
+    queue: mpsc::Receiver<Queued>,
     settled: Settled,
     shared: Shared,
     activity: Arc<Activity>,
@@ -272,7 +278,7 @@ impl Writer {
         let ended = tokio::select! {
             biased;
             () = kill.cancelled() => Ok(()),
-            ended = self.answer_all() => ended,
+            ended = self.send_responses() => ended,
         };
         match ended {
             Ok(()) => {}
@@ -289,33 +295,36 @@ impl Writer {
     }
 
     /// Sends responses until the reader has ended and the queue is empty, or the connection fails.
-    async fn answer_all(&mut self) -> io::Result<()> {
-        let mut held: Option<Pending> = None;
+    async fn send_responses(&mut self) -> io::Result<()> {
+        let mut not_ready: Option<Pending> = None;
         loop {
-            let mut first = match held.take() {
+            let mut first = match not_ready.take() {
                 Some(pending) => pending,
                 None => match self.queue.recv().await {
-                    Some(owed) => Pending::new(owed),
+                    Some(queued) => Pending::new(queued),
                     None => return self.shutdown().await,
                 },
             };
             first.settle().await;
             self.settled.add();
-            let mut going = self.encode(first);
-            while going && self.batch.bytes < WRITE_TARGET && self.batch.answers < PIPELINE_MAX {
-                let Ok(owed) = self.queue.try_recv() else {
+            let mut keep_open = self.encode(first);
+            while keep_open
+                && self.batch.bytes < WRITE_TARGET
+                && self.batch.responses < PIPELINE_MAX
+            {
+                let Ok(queued) = self.queue.try_recv() else {
                     break;
                 };
-                let mut next = Pending::new(owed);
+                let mut next = Pending::new(queued);
                 if next.settle().now_or_never().is_none() {
-                    held = Some(next);
+                    not_ready = Some(next);
                     break;
                 }
                 self.settled.add();
-                going = self.encode(next);
+                keep_open = self.encode(next);
             }
             self.write().await?;
-            if !going {
+            if !keep_open {
                 return self.shutdown().await;
             }
         }
@@ -327,27 +336,27 @@ impl Writer {
         if let Some(timing) = settled.timing {
             timing.finish(now);
         }
-        let Answer::Ready(answer) = settled.answer else {
+        let ResponseState::Ready(result) = settled.response else {
             return false;
         };
-        let encoded = answer.and_then(|mut response| {
+        let encoded = result.and_then(|mut response| {
             self.shared.metrics.count_errors(&response);
-            let room = response.take_room();
+            let reservation = response.take_reservation();
             let reply = codec::encode(&response, settled.version, settled.correlation_id);
             let reply = reply.map_err(|error| {
                 tracing::error!(%error, "failed to encode response");
                 CloseReason::Internal
             })?;
-            Ok((reply, room))
+            Ok((reply, reservation))
         });
         match encoded {
-            Ok((reply, room)) => {
+            Ok((reply, reservation)) => {
                 self.batch
-                    .push(reply, room, settled.admitted, settled.holds);
+                    .push(reply, reservation, settled.admitted, settled.holds);
                 true
             }
             Err(reason) => {
-                closed(&self.context, &self.shared, &reason);
+                report_close(&self.context, &self.shared, &reason);
                 false
             }
         }
@@ -356,25 +365,26 @@ impl Writer {
     /// Writes the batch and releases its memory reservations.
     async fn write(&mut self) -> io::Result<()> {
         let mut progress = 0;
-        self.activity.slow(Some(self.shared.clock.monotonic()));
+        self.activity
+            .set_slow_since(Some(self.shared.clock.monotonic()));
         while !self.batch.out.is_done() {
             let now = self.shared.clock.monotonic();
-            self.activity.blocked(Some(now));
+            self.activity.set_blocked_since(Some(now));
             if progress >= PROGRESS {
                 progress = 0;
-                self.activity.slow(Some(now));
+                self.activity.set_slow_since(Some(now));
             }
             progress += self.write_some().await?;
             self.activity.touch(now);
         }
-        self.activity.blocked(None);
-        self.activity.slow(None);
+        self.activity.set_blocked_since(None);
+        self.activity.set_slow_since(None);
         self.activity.touch(self.shared.clock.monotonic());
         let bytes = u64::try_from(self.batch.bytes).unwrap_or(u64::MAX);
         self.shared.metrics.bytes_out.inc_by(bytes);
         self.activity
-            .owed
-            .fetch_sub(self.batch.answers, Ordering::Relaxed);
+            .pending_responses
+            .fetch_sub(self.batch.responses, Ordering::Relaxed);
         self.activity.release(self.batch.holds);
         self.batch.clear();
         Ok(())
@@ -387,7 +397,7 @@ impl Writer {
         let half = match &mut self.half {
             Sink::Plain(half) if out.is_in_file() => half,
             Sink::Plain(half) => return out.write((**half).as_ref()).await,
-            Sink::Encrypted(half) if !out.is_in_file() => return out.encrypt(half).await,
+            Sink::Encrypted(half) if !out.is_in_file() => return out.write_tls(half).await,
             Sink::Encrypted(_) => return senders.send(None, out).await,
         };
         loop {
@@ -411,7 +421,8 @@ impl Writer {
             },
             Sink::Encrypted(half) => {
                 // The sweeper closes the connection if the client does not read.
-                self.activity.blocked(Some(self.shared.clock.monotonic()));
+                self.activity
+                    .set_blocked_since(Some(self.shared.clock.monotonic()));
                 half.shutdown().await.or(Ok(()))
             }
         }

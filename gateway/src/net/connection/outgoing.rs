@@ -58,11 +58,11 @@ impl Outgoing {
             Ok(sent) => {
                 self.from_files += sent as u64;
                 if range.is_empty() {
-                    self.let_go();
+                    self.release_segment();
                 }
                 Ok(sent)
             }
-            Err(error) if is_unable(&error) => {
+            Err(error) if is_sendfile_unsupported(&error) => {
                 let bytes = range.read()?;
                 self.segments[self.next] = bytes.into();
                 Ok(0)
@@ -97,7 +97,7 @@ impl Outgoing {
     }
 
     /// Like [`Outgoing::write`], for a TLS stream. Flushes it after the last segment.
-    pub(super) async fn encrypt(
+    pub(super) async fn write_tls(
         &mut self,
         to: &mut (impl AsyncWrite + Unpin),
     ) -> io::Result<usize> {
@@ -131,13 +131,13 @@ impl Outgoing {
                 break;
             }
             written -= bytes.len();
-            self.let_go();
+            self.release_segment();
         }
         Ok(())
     }
 
     /// Drops the written segment immediately, because it may pin a large buffer or an open file.
-    fn let_go(&mut self) {
+    fn release_segment(&mut self) {
         if let Some(segment) = self.segments.get_mut(self.next) {
             *segment = Bytes::new().into();
         }
@@ -146,7 +146,7 @@ impl Outgoing {
 }
 
 /// Whether the file does not support zero-copy sends, as on some network file systems.
-fn is_unable(error: &io::Error) -> bool {
+fn is_sendfile_unsupported(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, Unsupported};
     matches!(error.kind(), InvalidInput | Unsupported)
 }

@@ -9,10 +9,10 @@ use store_adapter::runtime::BoxFuture;
 use tokio::sync::mpsc;
 use tower::{Service, ServiceExt};
 
-use super::activity::Holds;
-use super::{Activity, Owed, Shared, closed, is_disconnect};
+use super::activity::HeldBytes;
+use super::{Activity, Queued, Shared, is_disconnect, report_close};
 use crate::net::frame::{Frame, FrameError, FrameReader};
-use crate::net::order::{self, Line};
+use crate::net::order::{self, Pipeline};
 use crate::protocol::api::{CloseReason, ConnectionContext, Staged};
 use crate::stack::{RawRequest, Stack};
 
@@ -29,11 +29,11 @@ pub(super) struct Reader {
     pub(super) frames: FrameReader,
     pub(super) context: Arc<ConnectionContext>,
     pub(super) stack: Stack,
-    pub(super) outcomes: mpsc::Sender<Owed>,
-    pub(super) line: Line,
+    pub(super) outcomes: mpsc::Sender<Queued>,
+    pub(super) pipeline: Pipeline,
     /// In-flight Produce requests with acks=0. If one fails, the connection is closed. Bounded by
     /// the request memory budget.
-    pub(super) unsaid: FuturesUnordered<BoxFuture<'static, Option<CloseReason>>>,
+    pub(super) unacknowledged: FuturesUnordered<BoxFuture<'static, Option<CloseReason>>>,
     pub(super) shared: Shared,
     pub(super) activity: Arc<Activity>,
 }
@@ -43,7 +43,7 @@ impl Reader {
         loop {
             match self.frame().await {
                 Ok(Some(frame)) => {
-                    if !self.order(frame).await {
+                    if !self.run_first_stage(frame).await {
                         break;
                     }
                 }
@@ -59,13 +59,13 @@ impl Reader {
 
     /// Reads the next frame. Returns `None` on end of stream, eviction or shutdown.
     async fn frame(&mut self) -> Result<Option<Frame>, FrameError> {
-        if !self.begun().await? {
+        if !self.wait_for_frame().await? {
             return Ok(None);
         }
-        if !self.line.is_free() {
-            self.frames.stand();
+        if !self.pipeline.is_free() {
+            self.frames.pause();
             let free = self.wait(Until::Free).await;
-            self.frames.go_on();
+            self.frames.resume();
             if !free {
                 return Ok(None);
             }
@@ -80,17 +80,17 @@ impl Reader {
     }
 
     /// Waits for the first bytes of the next frame. Returns false if the reader must stop.
-    async fn begun(&mut self) -> Result<bool, FrameError> {
+    async fn wait_for_frame(&mut self) -> Result<bool, FrameError> {
         loop {
-            let is_next = self.line.is_free();
+            let is_next = self.pipeline.is_free();
             tokio::select! {
                 biased;
                 () = self.activity.kill.cancelled() => return Ok(false),
                 () = self.shared.drain.cancelled() => return Ok(false),
-                Some(outcome) = self.unsaid.next() => if !self.is_well(outcome.as_ref()) {
+                Some(outcome) = self.unacknowledged.next() => if !self.stays_open(outcome.as_ref()) {
                     return Ok(false);
                 },
-                begun = self.frames.begun(is_next) => return Ok(begun?),
+                has_bytes = self.frames.wait_for_frame(is_next) => return Ok(has_bytes?),
             }
         }
     }
@@ -98,33 +98,33 @@ impl Reader {
     /// Waits for earlier requests (`INV-W2`). Returns false if the reader must stop.
     async fn wait(&mut self, until: Until) -> bool {
         loop {
-            let line = &mut self.line;
+            let pipeline = &mut self.pipeline;
             // Read once: the writer may settle the last request at any moment, and a second read
             // could choose to wait for acks=0 requests although there are none.
-            let is_settled = line.is_settled();
+            let is_settled = pipeline.is_settled();
             let reached = match until {
-                Until::Free => line.is_free(),
-                Until::Settled => self.unsaid.is_empty() && is_settled,
+                Until::Free => pipeline.is_free(),
+                Until::Settled => self.unacknowledged.is_empty() && is_settled,
             };
             if reached {
                 return true;
             }
-            let answered = async {
+            let progress = async {
                 match until {
-                    Until::Free => line.free().await,
+                    Until::Free => pipeline.free().await,
                     // Only acks=0 requests remain, and the `select!` below awaits those.
                     Until::Settled if is_settled => std::future::pending().await,
-                    Until::Settled => line.settled().await,
+                    Until::Settled => pipeline.settled().await,
                 }
             };
             tokio::select! {
                 biased;
                 () = self.activity.kill.cancelled() => return false,
                 () = self.shared.drain.cancelled(), if until == Until::Free => return false,
-                Some(outcome) = self.unsaid.next() => if !self.is_well(outcome.as_ref()) {
+                Some(outcome) = self.unacknowledged.next() => if !self.stays_open(outcome.as_ref()) {
                     return false;
                 },
-                answering = answered => if !answering {
+                writer_alive = progress => if !writer_alive {
                     return false;
                 },
             }
@@ -132,22 +132,22 @@ impl Reader {
     }
 
     /// Whether the connection stays open after an acks=0 request finishes. Logs a failure.
-    fn is_well(&self, outcome: Option<&CloseReason>) -> bool {
+    fn stays_open(&self, outcome: Option<&CloseReason>) -> bool {
         if let Some(reason) = outcome {
-            closed(&self.context, &self.shared, reason);
+            report_close(&self.context, &self.shared, reason);
         }
         outcome.is_none()
     }
 
     /// Runs the first stage and queues the result for the writer. Returns false if the reader must
     /// stop. A disconnect does not cancel the first stage (`INV-W2`).
-    async fn order(&mut self, frame: Frame) -> bool {
+    async fn run_first_stage(&mut self, frame: Frame) -> bool {
         let received = self.shared.clock.monotonic();
         self.activity.touch(received);
         let bytes = frame.bytes.len();
         let overlaps = order::overlaps(frame.peek.key, frame.peek.version);
         if !overlaps {
-            let holds = Holds::new(bytes, &frame.admitted);
+            let holds = HeldBytes::new(bytes, &frame.admitted);
             self.activity.hold(holds);
             let settled = self.wait(Until::Settled).await;
             self.activity.release(holds);
@@ -171,20 +171,22 @@ impl Reader {
         match ordered.answer {
             Staged::Silent => true,
             Staged::Unsaid(outcome) => {
-                self.unsaid.push(outcome);
+                self.unacknowledged.push(outcome);
                 true
             }
             Staged::Close(reason) => {
-                closed(&self.context, &self.shared, &reason);
+                report_close(&self.context, &self.shared, &reason);
                 false
             }
             Staged::Now(_) | Staged::Later(_) | Staged::Parked(_) => {
-                let holds = Holds::new(bytes, &ordered.admitted);
+                let holds = HeldBytes::new(bytes, &ordered.admitted);
                 let later = !matches!(ordered.answer, Staged::Now(_));
-                self.line.add(overlaps, later);
-                self.activity.owed.fetch_add(1, Ordering::Relaxed);
+                self.pipeline.add(overlaps, later);
+                self.activity
+                    .pending_responses
+                    .fetch_add(1, Ordering::Relaxed);
                 self.activity.hold(holds);
-                self.outcomes.send(Owed { ordered, holds }).await.is_ok()
+                self.outcomes.send(Queued { ordered, holds }).await.is_ok()
             }
         }
     }

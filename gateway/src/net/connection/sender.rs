@@ -23,12 +23,12 @@ const THREADS: usize = 2;
 const JOBS_MAX: usize = 256;
 /// How long an otherwise idle thread waits for a full socket to become writable. Returning the job
 /// to the writer task costs about 0.1 ms each time the socket buffer fills.
-const PATIENCE: Timespec = Timespec {
+const WRITABLE_TIMEOUT: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 1_000_000,
 };
 /// A job returns after this many bytes, so that other connections are not starved.
-const TURN: usize = 4 << 20;
+const JOB_BYTES_MAX: usize = 4 << 20;
 
 /// A handle to the sender threads, which exit when the last clone is dropped.
 #[derive(Debug, Clone)]
@@ -37,7 +37,7 @@ pub struct Senders(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     threads: Vec<mpsc::Sender<Job>>,
-    turn: AtomicUsize,
+    next_thread: AtomicUsize,
 }
 
 /// Segments to send, and the channel that returns them with the number of bytes sent.
@@ -59,7 +59,7 @@ impl Senders {
         });
         Self(Arc::new(Inner {
             threads: threads.collect(),
-            turn: AtomicUsize::new(0),
+            next_thread: AtomicUsize::new(0),
         }))
     }
 
@@ -72,8 +72,8 @@ impl Senders {
         outgoing: &mut Outgoing,
     ) -> io::Result<usize> {
         let ended = || io::Error::other("the thread that sends file data has stopped");
-        let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
-        let thread = self.0.threads.get(turn % THREADS).ok_or_else(ended)?;
+        let index = self.0.next_thread.fetch_add(1, Ordering::Relaxed);
+        let thread = self.0.threads.get(index % THREADS).ok_or_else(ended)?;
         let out = std::mem::take(outgoing);
         let (done, sent) = oneshot::channel();
         let job = Job { half, out, done };
@@ -97,7 +97,7 @@ async fn run(mut jobs: mpsc::Receiver<Job>) {
         out.read_ahead();
         let sent = match &half {
             Some(half) => send((**half).as_ref(), &mut out, || jobs.is_empty()),
-            None => out.load(TURN).map(|()| 0),
+            None => out.load(JOB_BYTES_MAX).map(|()| 0),
         };
         // Drop this before replying, so that the writer is the socket's only owner again.
         drop(half);
@@ -106,13 +106,13 @@ async fn run(mut jobs: mpsc::Receiver<Job>) {
     }
 }
 
-fn send(socket: &TcpStream, out: &mut Outgoing, alone: impl Fn() -> bool) -> io::Result<usize> {
+fn send(socket: &TcpStream, out: &mut Outgoing, is_idle: impl Fn() -> bool) -> io::Result<usize> {
     let blocks = |error: &io::Error| error.kind() == io::ErrorKind::WouldBlock;
     let (mut sent, mut waited) = (0, false);
-    while !out.is_done() && sent < TURN {
+    while !out.is_done() && sent < JOB_BYTES_MAX {
         let mut more = out.send_now(socket.as_fd());
         if more.as_ref().is_err_and(blocks) {
-            if !waited && alone() && takes_soon(socket) {
+            if !waited && is_idle() && becomes_writable(socket) {
                 waited = true;
                 continue;
             }
@@ -132,8 +132,8 @@ fn send(socket: &TcpStream, out: &mut Outgoing, alone: impl Fn() -> bool) -> io:
     Ok(sent)
 }
 
-/// Whether the socket becomes writable within [`PATIENCE`].
-fn takes_soon(socket: &TcpStream) -> bool {
+/// Whether the socket becomes writable within [`WRITABLE_TIMEOUT`].
+fn becomes_writable(socket: &TcpStream) -> bool {
     let mut ready = [PollFd::new(socket, PollFlags::OUT)];
-    rustix::event::poll(&mut ready, Some(&PATIENCE)).is_ok_and(|ready| ready > 0)
+    rustix::event::poll(&mut ready, Some(&WRITABLE_TIMEOUT)).is_ok_and(|ready| ready > 0)
 }

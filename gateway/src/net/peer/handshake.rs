@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_broker_of_the_cluster_with_its_secret_is_accepted() {
+    async fn handshake_requires_matching_cluster_broker_secret_and_binding() {
         assert_eq!(accepted(identity("a", 0, 7), 1).await, (true, true));
         assert_eq!(accepted(identity("a", 0, 8), 1).await, (false, false));
         assert_eq!(accepted(identity("b", 0, 7), 1).await, (false, false));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use coordinator::service::cluster::ClusterNode;
 use parking_lot::Mutex;
-use store_adapter::runtime::Told;
+use store_adapter::runtime::LogLimiter;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -33,7 +33,7 @@ struct Server {
     broker: Arc<Broker>,
     node: ClusterNode,
     budget: Arc<Semaphore>,
-    logged: Mutex<Told>,
+    log_limiter: Mutex<LogLimiter>,
 }
 
 /// Serves the other brokers until `stop` is cancelled.
@@ -48,7 +48,7 @@ pub(crate) async fn serve(
         broker,
         node,
         budget: Arc::new(Semaphore::new(BUDGET_KIB)),
-        logged: Mutex::default(),
+        log_limiter: Mutex::default(),
     });
     // Oldest first. Dropping a sender aborts its handshake.
     let mut handshakes: VecDeque<oneshot::Sender<()>> = VecDeque::new();
@@ -58,8 +58,8 @@ pub(crate) async fn serve(
         if handshakes.len() == HANDSHAKES_MAX {
             handshakes.pop_front();
         }
-        let (place, evicted) = oneshot::channel();
-        handshakes.push_back(place);
+        let (evict, evicted) = oneshot::channel();
+        handshakes.push_back(evict);
         let (server, stop) = (server.clone(), stop.clone());
         let task = async move {
             let served = stop.run_until_cancelled(server.connection(stream, evicted));
@@ -67,7 +67,7 @@ pub(crate) async fn serve(
             if let Some(Err(error)) = served.await
                 && error.kind() == io::ErrorKind::Other
                 && server
-                    .logged
+                    .log_limiter
                     .lock()
                     .is_due(server.broker.env().clock.monotonic())
             {

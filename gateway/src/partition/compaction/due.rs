@@ -3,8 +3,8 @@
 use coordinator::machine::producer::ProducerStates;
 use store_adapter::store::Piece;
 
-use super::{Cleaned, CompactionPass, CompactionRules, Look, Plan, Planner};
-use crate::partition::retention::MOST_BYTES;
+use super::{CleanerState, CompactionPass, CompactionRules, Plan, Planner, PlannerInput};
+use crate::partition::retention::QUERY_BYTES_MAX;
 use crate::partition::{Partition, Status, TrimError, Visible};
 
 impl Partition {
@@ -14,7 +14,8 @@ impl Partition {
         let (log_start, now_ms) = (self.visible().log_start, self.deps.env.clock.wall_ms());
         let open = self.state.lock().status == Status::Open;
         let cleaned = self.cleaned.lock();
-        let due = open && (1..=now_ms).contains(&cleaned.awaited_ms) && cleaned.upto > log_start;
+        let due =
+            open && (1..=now_ms).contains(&cleaned.delete_horizon_ms) && cleaned.upto > log_start;
         due.then_some(Plan {
             upto: cleaned.upto,
             seal: false,
@@ -27,7 +28,7 @@ impl Partition {
         pass: &CompactionPass,
     ) -> Result<Option<Plan>, TrimError> {
         let now_ms = self.deps.env.clock.wall_ms();
-        let (visible, last) = self.look(ProducerStates::last_batch);
+        let (visible, last) = self.with_producers(ProducerStates::last_batch);
         let (Some(settled), Some(last)) = (self.deps.store.settled(self.id), last) else {
             return Ok(None);
         };
@@ -39,19 +40,19 @@ impl Partition {
         } = visible;
         let upto = last_stable.min(high_watermark).min(last.base_offset);
         let clean_upto = self.cleaned.lock().upto.max(log_start);
-        let reach = if pass.may_seal {
+        let cleanable_end = if pass.may_seal {
             upto
         } else {
             upto.min(settled)
         };
         let closed = self.state.lock().status != Status::Open;
-        if closed || clean_upto >= reach {
+        if closed || clean_upto >= cleanable_end {
             return Ok(None);
         }
         let Some(size) = self.deps.store.size(self.id) else {
             return Ok(None);
         };
-        let look = Look {
+        let state = PlannerInput {
             clean_upto,
             settled,
             upto,
@@ -60,17 +61,21 @@ impl Partition {
             segment_bytes: pass.retention.segment_bytes,
             segment_ms: pass.retention.segment_ms,
         };
-        let mut planner = self.planner(pass.rules, look).await?;
-        if !self.may_be_due(planner.clone(), look, log_start) {
+        let mut planner = self.planner(pass.rules, state).await?;
+        if !self.may_be_due(planner.clone(), state, log_start) {
             return Ok(None);
         }
-        let (mut next, mut behind) = (clean_upto, 0_u64);
+        let (mut next, mut dirty_bytes) = (clean_upto, 0_u64);
         loop {
-            let pieces = self.deps.store.pieces(self.id, next, MOST_BYTES).await?;
+            let pieces = self
+                .deps
+                .store
+                .pieces(self.id, next, QUERY_BYTES_MAX)
+                .await?;
             let Some(last) = pieces.last() else { break };
             next = last.last.saturating_add(1);
             for piece in &pieces {
-                behind = behind.saturating_add(piece.bytes);
+                dirty_bytes = dirty_bytes.saturating_add(piece.bytes);
                 planner.push(piece);
             }
             if planner.is_idle() {
@@ -78,57 +83,68 @@ impl Partition {
             }
         }
         let before = self.bytes_before(log_start, size.from).await?;
-        let clean_bytes = size.bytes.saturating_add(before).saturating_sub(behind);
+        let clean_bytes = size
+            .bytes
+            .saturating_add(before)
+            .saturating_sub(dirty_bytes);
         Ok(planner.finish(clean_bytes))
     }
 
     /// Pre-check without I/O. It overestimates the dirty bytes and underestimates the clean bytes,
     /// so `false` means that no pass is due.
-    fn may_be_due(&self, mut planner: Planner, look: Look, log_start: i64) -> bool {
+    fn may_be_due(&self, mut planner: Planner, state: PlannerInput, log_start: i64) -> bool {
         let Some(parts) = self.deps.store.parts(self.id, log_start) else {
             return true;
         };
         for part in &parts {
             planner.push_part(part);
         }
-        let clean = |part: &&Piece| part.base >= log_start && part.last < look.clean_upto;
+        let clean = |part: &&Piece| part.base >= log_start && part.last < state.clean_upto;
         let clean = parts.iter().filter(clean).map(|part| part.bytes).sum();
         planner.finish(clean).is_some()
     }
 
     /// Creates a planner with the timestamps of the first dirty piece and the first active one.
-    async fn planner(&self, rules: CompactionRules, look: Look) -> Result<Planner, TrimError> {
-        let mut planner = Planner::new(rules, look);
+    async fn planner(
+        &self,
+        rules: CompactionRules,
+        state: PlannerInput,
+    ) -> Result<Planner, TrimError> {
+        let mut planner = Planner::new(rules, state);
         // Skip the lookup if `max.compaction.lag.ms` is too large for any record to exceed.
-        if rules.max_lag_ms < look.now_ms
-            && let Some(time) = self.first_time(look.clean_upto, |of| &mut of.first).await?
+        if rules.max_lag_ms < state.now_ms
+            && let Some(time) = self
+                .first_timestamp(state.clean_upto, |of| &mut of.first_dirty)
+                .await?
         {
             planner.begins(time);
         }
-        let open = look.settled.max(look.clean_upto);
-        if open < look.upto
-            && let Some(time) = self.first_time(open, |of| &mut of.first_open).await?
+        let open = state.settled.max(state.clean_upto);
+        if open < state.upto
+            && let Some(time) = self
+                .first_timestamp(open, |of| &mut of.first_active)
+                .await?
         {
             planner.opens(time);
         }
         Ok(planner)
     }
 
-    /// The timestamp of the first piece at or after `from`, cached in the field that `kept`
+    /// The timestamp of the first piece at or after `from`, cached in the field that `cache`
     /// selects. The first value seen is kept, because a piece that is still growing would otherwise
     /// never age.
-    async fn first_time(
+    async fn first_timestamp(
         &self,
         from: i64,
-        kept: fn(&mut Cleaned) -> &mut Option<(i64, i64)>,
+        cache: fn(&mut CleanerState) -> &mut Option<(i64, i64)>,
     ) -> Result<Option<i64>, TrimError> {
-        let known = kept(&mut self.cleaned.lock()).filter(|(of, _)| *of == from);
+        let known = cache(&mut self.cleaned.lock()).filter(|(of, _)| *of == from);
         if let Some((_, time)) = known {
             return Ok(Some(time));
         }
         let pieces = self.deps.store.pieces(self.id, from, 1).await?;
         let time = pieces.first().map(|piece| piece.max_timestamp);
-        *kept(&mut self.cleaned.lock()) = time.map(|time| (from, time));
+        *cache(&mut self.cleaned.lock()) = time.map(|time| (from, time));
         Ok(time)
     }
 }

@@ -7,16 +7,16 @@
 //! removed, to preserve producer and transaction state (`INV-P5`).
 
 mod due;
+mod filter;
 mod plan;
-mod reading;
 #[cfg(test)]
 mod samples;
 mod scan;
-mod survivors;
+mod scanner;
 
-pub use plan::{CompactionRules, Look, Plan, Planner, WHOLE};
+pub use filter::{AbortedIndex, CleanerFilter, LastWritten, NewestOffsets, last_written};
+pub use plan::{CompactionRules, Plan, Planner, PlannerInput, RATIO_ONE};
 pub use scan::Scan;
-pub use survivors::{Aborted, LastWritten, NewestOffsets, Survivors, last_written};
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -27,43 +27,43 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use futures_util::future::join_all;
 use store_adapter::ids::LogId;
-use store_adapter::store::{Left, Rewrite, Rewritten, Sieve, StoredBatch};
+use store_adapter::store::{CompactionFilter, Retained, Rewrite, Rewritten, StoredBatch};
 
-use self::reading::{Reading, read_together};
+use self::scanner::{Scanner, read_together};
 use super::{Partition, RetentionRules, TrimError};
 pub use crate::metrics::Compacted;
 
 /// Maximum number of partitions submitted to the store together.
-const TOGETHER_MAX: usize = 1024;
+const PARTITIONS_PER_REWRITE_MAX: usize = 1024;
 /// Backoff in ms after a pass that made no progress. It doubles each time.
-const STUCK_MS: RangeInclusive<i64> = 1_000..=600_000;
+const BACKOFF_MS: RangeInclusive<i64> = 1_000..=600_000;
 
 /// A partition's in-memory compaction progress. By default the whole log counts as dirty.
 #[derive(Debug, Default)]
-pub(super) struct Cleaned {
+pub(super) struct CleanerState {
     /// First dirty offset: below it, each key has only one record.
     upto: i64,
     /// Whether the clean section holds transactional batches or markers.
     transactional: bool,
     /// End offset of the last batch known to be unreadable or in a corrupt file.
-    opaque_upto: Option<i64>,
+    unreadable_upto: Option<i64>,
     /// The latest pending delete horizon in the clean section, or 0 if there is none.
-    awaited_ms: i64,
+    delete_horizon_ms: i64,
     /// No pass runs before this time, in ms since the Unix epoch.
     not_before_ms: i64,
     /// Current backoff in ms, or 0 if the last pass made progress.
-    stuck_ms: i64,
+    backoff_ms: i64,
     /// Cached `(offset, timestamp)` of the first dirty piece, for `max.compaction.lag.ms`.
-    first: Option<(i64, i64)>,
+    first_dirty: Option<(i64, i64)>,
     /// The same for the first dirty piece in the active file, for `segment.ms`.
-    first_open: Option<(i64, i64)>,
+    first_active: Option<(i64, i64)>,
 }
 
-impl Cleaned {
+impl CleanerState {
     /// Backs off after a pass without progress, since a retry would likely repeat the wasted reads.
-    fn stick(&mut self, now_ms: i64) {
-        self.stuck_ms = (self.stuck_ms * 2).clamp(*STUCK_MS.start(), *STUCK_MS.end());
-        self.not_before_ms = now_ms.saturating_add(self.stuck_ms);
+    fn back_off(&mut self, now_ms: i64) {
+        self.backoff_ms = (self.backoff_ms * 2).clamp(*BACKOFF_MS.start(), *BACKOFF_MS.end());
+        self.not_before_ms = now_ms.saturating_add(self.backoff_ms);
     }
 }
 
@@ -84,43 +84,43 @@ pub struct CompactionPass {
 }
 
 /// Returns a log's compaction settings from its topic's current configs, or `None` to skip it.
-pub type PassOf = Arc<dyn Fn(LogId) -> Option<CompactionPass> + Send + Sync>;
+pub type PassLookup = Arc<dyn Fn(LogId) -> Option<CompactionPass> + Send + Sync>;
 
 /// Wraps a compaction filter and cancels the rewrite if the topic's configs change to retain more.
-struct WhileAllowed {
-    sieve: Arc<dyn Sieve>,
+struct CancelableFilter {
+    filter: Arc<dyn CompactionFilter>,
     log: LogId,
     rules: CompactionRules,
-    pass_of: PassOf,
+    pass_lookup: PassLookup,
 }
 
-impl fmt::Debug for WhileAllowed {
+impl fmt::Debug for CancelableFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.sieve.fmt(f)
+        self.filter.fmt(f)
     }
 }
 
-impl Sieve for WhileAllowed {
-    fn sift(&self, batch: &StoredBatch) -> Left {
-        self.sieve.sift(batch)
+impl CompactionFilter for CancelableFilter {
+    fn sift(&self, batch: &StoredBatch) -> Retained {
+        self.filter.sift(batch)
     }
 
-    fn sift_behind_unsifted(&self, batch: &StoredBatch) -> Left {
-        self.sieve.sift_behind_unsifted(batch)
+    fn sift_behind_unsifted(&self, batch: &StoredBatch) -> Retained {
+        self.filter.sift_behind_unsifted(batch)
     }
 
     fn stands(&self) -> bool {
-        (self.pass_of)(self.log).is_some_and(|now| now.rules.allow(&self.rules))
+        (self.pass_lookup)(self.log).is_some_and(|now| now.rules.allow(&self.rules))
     }
 }
 
 /// A scanned partition that is ready to be rewritten.
 #[derive(Debug)]
-struct Judged {
+struct PreparedRewrite {
     scan: Scan,
     rewrite: Rewrite,
-    /// See [`Survivors::awaited_ms`].
-    awaited_ms: Arc<AtomicI64>,
+    /// See [`CleanerFilter::awaited_ms`].
+    delete_horizon_ms: Arc<AtomicI64>,
     /// Memory used by its filter, in bytes.
     bytes: usize,
 }
@@ -128,54 +128,54 @@ struct Judged {
 /// The result for one partition: `Ok(None)` if it was skipped.
 type Outcome = Result<Option<Compacted>, TrimError>;
 
-/// Compacts the `partitions` that are due and reports each outcome to `tell`. Their logs share
+/// Compacts the `partitions` that are due and reports each outcome to `report`. Their logs share
 /// files, so they are submitted to the store together. They also share one memory budget for keys.
 ///
-/// A pass can take long, so `pass_of` is called when a partition is planned and again before each
-/// part of its log is replaced. A config change acknowledged in between must protect the records
-/// that it retains.
+/// A pass can take long, so `pass_lookup` is called when a partition is planned and again before
+/// each part of its log is replaced. A config change acknowledged in between must protect the
+/// records that it retains.
 pub async fn compact_together(
     partitions: impl IntoIterator<Item = Arc<Partition>>,
-    pass_of: PassOf,
-    tell: &mut (dyn FnMut(&Partition, Outcome) + Send),
+    pass_lookup: PassLookup,
+    report: &mut (dyn FnMut(&Partition, Outcome) + Send),
 ) {
     let mut partitions = partitions.into_iter();
     loop {
-        let mut waiting = plan_some(&mut partitions, &pass_of, tell).await;
+        let mut waiting = plan_chunk(&mut partitions, &pass_lookup, report).await;
         if waiting.is_empty() {
             return;
         }
         read_together(&mut waiting).await;
         let mut waiting = VecDeque::from(waiting);
         while !waiting.is_empty() {
-            let due = judge_some(&mut waiting, &pass_of, tell).await;
-            rewrite_all(due, tell).await;
+            let due = prepare_chunk(&mut waiting, &pass_lookup, report).await;
+            rewrite_all(due, report).await;
         }
     }
 }
 
-type Tell<'a> = dyn FnMut(&Partition, Outcome) + Send + 'a;
+type OutcomeFn<'a> = dyn FnMut(&Partition, Outcome) + Send + 'a;
 
 /// Plans the next partitions that are due, until they use an eighth of the memory budget.
-async fn plan_some(
+async fn plan_chunk(
     partitions: &mut impl Iterator<Item = Arc<Partition>>,
-    pass_of: &PassOf,
-    tell: &mut Tell<'_>,
-) -> Vec<(Arc<Partition>, Reading)> {
+    pass_lookup: &PassLookup,
+    report: &mut OutcomeFn<'_>,
+) -> Vec<(Arc<Partition>, Scanner)> {
     let (mut due, mut bytes) = (Vec::new(), 0_usize);
     for partition in partitions {
-        let Some(pass) = pass_of(partition.id) else {
+        let Some(pass) = pass_lookup(partition.id) else {
             continue;
         };
-        match partition.plan_reading(pass).await {
-            Ok(None) => tell(&partition, Ok(None)),
-            Err(error) => tell(&partition, Err(error)),
-            Ok(Some(reading)) => {
-                bytes = bytes.saturating_add(reading.bytes());
-                due.push((partition, reading));
+        match partition.plan_scan(pass).await {
+            Ok(None) => report(&partition, Ok(None)),
+            Err(error) => report(&partition, Err(error)),
+            Ok(Some(scanner)) => {
+                bytes = bytes.saturating_add(scanner.bytes());
+                due.push((partition, scanner));
             }
         }
-        if due.len() >= TOGETHER_MAX || bytes > pass.budget / 8 {
+        if due.len() >= PARTITIONS_PER_REWRITE_MAX || bytes > pass.budget / 8 {
             break;
         }
     }
@@ -183,28 +183,28 @@ async fn plan_some(
 }
 
 /// Finishes scanning partitions from the front of `waiting`, until half the memory budget is used.
-async fn judge_some(
-    waiting: &mut VecDeque<(Arc<Partition>, Reading)>,
-    pass_of: &PassOf,
-    tell: &mut Tell<'_>,
-) -> Vec<(Arc<Partition>, Judged)> {
+async fn prepare_chunk(
+    waiting: &mut VecDeque<(Arc<Partition>, Scanner)>,
+    pass_lookup: &PassLookup,
+    report: &mut OutcomeFn<'_>,
+) -> Vec<(Arc<Partition>, PreparedRewrite)> {
     let mut due = Vec::new();
-    let mut bytes: usize = waiting.iter().map(|(_, reading)| reading.bytes()).sum();
-    while let Some((partition, mut reading)) = waiting.pop_front() {
-        let pass = reading.pass;
-        bytes = bytes.saturating_sub(reading.bytes());
-        reading.scan.budget = pass.budget.saturating_sub(bytes);
-        match partition.judge_records(reading).await {
-            Err(error) => tell(&partition, Err(error)),
-            Ok(mut judged) => {
-                bytes = bytes.saturating_add(judged.bytes);
-                judged.rewrite.sieve = Arc::new(WhileAllowed {
-                    sieve: judged.rewrite.sieve,
+    let mut bytes: usize = waiting.iter().map(|(_, scanner)| scanner.bytes()).sum();
+    while let Some((partition, mut scanner)) = waiting.pop_front() {
+        let pass = scanner.pass;
+        bytes = bytes.saturating_sub(scanner.bytes());
+        scanner.scan.budget = pass.budget.saturating_sub(bytes);
+        match partition.prepare_rewrite(scanner).await {
+            Err(error) => report(&partition, Err(error)),
+            Ok(mut prepared) => {
+                bytes = bytes.saturating_add(prepared.bytes);
+                prepared.rewrite.sieve = Arc::new(CancelableFilter {
+                    filter: prepared.rewrite.sieve,
                     log: partition.id,
                     rules: pass.rules,
-                    pass_of: Arc::clone(pass_of),
+                    pass_lookup: Arc::clone(pass_lookup),
                 });
-                due.push((partition, judged));
+                due.push((partition, prepared));
             }
         }
         if bytes > pass.budget / 2 {
@@ -214,20 +214,20 @@ async fn judge_some(
     due
 }
 
-async fn rewrite_all(mut due: Vec<(Arc<Partition>, Judged)>, tell: &mut Tell<'_>) {
-    due.retain(|(partition, judged)| {
-        let stands = judged.rewrite.sieve.stands();
-        if !stands {
-            tell(partition, Ok(None));
+async fn rewrite_all(mut due: Vec<(Arc<Partition>, PreparedRewrite)>, report: &mut OutcomeFn<'_>) {
+    due.retain(|(partition, prepared)| {
+        let is_valid = prepared.rewrite.sieve.stands();
+        if !is_valid {
+            report(partition, Ok(None));
         }
-        stands
+        is_valid
     });
-    let rewriting = due.into_iter().map(|(partition, judged)| async move {
-        let done = partition.rewrite_records(judged).await;
+    let rewriting = due.into_iter().map(|(partition, prepared)| async move {
+        let done = partition.rewrite_records(prepared).await;
         (partition, done)
     });
     for (partition, done) in join_all(rewriting).await {
-        tell(&partition, done.map(Some));
+        report(&partition, done.map(Some));
     }
 }
 
@@ -237,15 +237,15 @@ impl Partition {
     /// # Errors
     /// See [`TrimError`]. The next pass retries.
     pub async fn compact(&self, pass: CompactionPass) -> Result<Option<Compacted>, TrimError> {
-        let Some(reading) = self.plan_reading(pass).await? else {
+        let Some(scanner) = self.plan_scan(pass).await? else {
             return Ok(None);
         };
-        let judged = self.judge_records(reading).await?;
-        self.rewrite_records(judged).await.map(Some)
+        let prepared = self.prepare_rewrite(scanner).await?;
+        self.rewrite_records(prepared).await.map(Some)
     }
 
     /// Prepares the scan, if a pass is due.
-    async fn plan_reading(&self, pass: CompactionPass) -> Result<Option<Reading>, TrimError> {
+    async fn plan_scan(&self, pass: CompactionPass) -> Result<Option<Scanner>, TrimError> {
         if self.deps.env.clock.wall_ms() < self.cleaned.lock().not_before_ms {
             return Ok(None);
         }
@@ -253,27 +253,27 @@ impl Partition {
         let Some(plan) = plan.or_else(|| self.plan_expiry()) else {
             if pass.may_seal {
                 // No work is left, so the partition no longer counts as stuck.
-                self.cleaned.lock().stuck_ms = 0;
+                self.cleaned.lock().backoff_ms = 0;
             }
             return Ok(None);
         };
-        Ok(Some(Reading::begin(self, pass, plan)))
+        Ok(Some(Scanner::begin(self, pass, plan)))
     }
 
     /// Finishes the scan, builds the compaction filter, and writes a producer snapshot.
-    async fn judge_records(&self, reading: Reading) -> Result<Judged, TrimError> {
-        let (pass, plan) = (reading.pass, reading.plan);
-        let looked = reading.finish(self).await;
-        if let Err(TrimError::Storage(_)) = looked {
-            self.cleaned.lock().stick(self.deps.env.clock.wall_ms());
+    async fn prepare_rewrite(&self, scanner: Scanner) -> Result<PreparedRewrite, TrimError> {
+        let (pass, plan) = (scanner.pass, scanner.plan);
+        let scanned = scanner.finish(self).await;
+        if let Err(TrimError::Storage(_)) = scanned {
+            self.cleaned.lock().back_off(self.deps.env.clock.wall_ms());
         }
-        let (survivors, scan, bytes) = looked?;
+        let (survivors, scan, bytes) = scanned?;
         self.forget_aborted(&survivors.needless_markers);
         // `INV-P5`: after the rewrite, producer state can't be rebuilt from the log alone.
         self.write_snapshot()
             .await
             .map_err(TrimError::Unavailable)?;
-        let awaited_ms = Arc::clone(&survivors.awaited_ms);
+        let delete_horizon_ms = Arc::clone(&survivors.awaited_ms);
         let known_upto = scan.end().max(self.cleaned.lock().upto);
         let rewrite = Rewrite {
             log: self.id,
@@ -283,20 +283,20 @@ impl Partition {
             sieve: Arc::new(survivors),
             bytes_per_second: pass.bytes_per_second,
         };
-        Ok(Judged {
+        Ok(PreparedRewrite {
             scan,
             rewrite,
-            awaited_ms,
+            delete_horizon_ms,
             bytes,
         })
     }
 
-    async fn rewrite_records(&self, judged: Judged) -> Result<Compacted, TrimError> {
-        let sealed = judged.rewrite.seal;
-        let rewritten = self.deps.store.rewrite(judged.rewrite.clone()).await;
-        let stick = |_: &_| self.cleaned.lock().stick(self.deps.env.clock.wall_ms());
-        let rewritten = rewritten.inspect_err(stick)?;
-        self.remember(&judged, &rewritten);
+    async fn rewrite_records(&self, prepared: PreparedRewrite) -> Result<Compacted, TrimError> {
+        let sealed = prepared.rewrite.seal;
+        let rewritten = self.deps.store.rewrite(prepared.rewrite.clone()).await;
+        let back_off = |_: &_| self.cleaned.lock().back_off(self.deps.env.clock.wall_ms());
+        let rewritten = rewritten.inspect_err(back_off)?;
+        self.record_progress(&prepared, &rewritten);
         Ok(Compacted { rewritten, sealed })
     }
 
@@ -308,33 +308,36 @@ impl Partition {
         }
     }
 
-    fn remember(&self, judged: &Judged, rewritten: &Rewritten) {
-        let (scan, stands) = (&judged.scan, judged.rewrite.sieve.stands());
+    fn record_progress(&self, prepared: &PreparedRewrite, rewritten: &Rewritten) {
+        let (scan, is_valid) = (&prepared.scan, prepared.rewrite.sieve.stands());
         let log_start = self.visible().log_start;
-        self.oldest.forget();
+        self.oldest.clear();
         let mut cleaned = self.cleaned.lock();
-        (cleaned.first, cleaned.first_open) = (None, None);
+        (cleaned.first_dirty, cleaned.first_active) = (None, None);
         cleaned.transactional = scan.transactional;
-        if rewritten.unsifted_upto > cleaned.opaque_upto {
+        if rewritten.unsifted_upto > cleaned.unreadable_upto {
             let what = "compaction skipped records in a corrupt file; tombstones are retained";
             tracing::warn!(topic = %self.topic(), log = %self.id, "{what}");
-            cleaned.opaque_upto = rewritten.unsifted_upto;
+            cleaned.unreadable_upto = rewritten.unsifted_upto;
         }
         if scan.opaque > 0 {
-            cleaned.opaque_upto = cleaned.opaque_upto.max(Some(scan.end()));
+            cleaned.unreadable_upto = cleaned.unreadable_upto.max(Some(scan.end()));
         }
         // Keep the previous delete horizon if the rewrite did not cover the whole clean section.
         let unseen = if rewritten.upto < cleaned.upto {
-            cleaned.awaited_ms
+            cleaned.delete_horizon_ms
         } else {
             0
         };
-        cleaned.awaited_ms = judged.awaited_ms.load(Ordering::Relaxed).max(unseen);
-        if rewritten.upto > cleaned.upto.max(log_start) || rewritten.upto >= judged.rewrite.upto {
-            cleaned.stuck_ms = 0;
-        } else if stands {
+        cleaned.delete_horizon_ms = prepared
+            .delete_horizon_ms
+            .load(Ordering::Relaxed)
+            .max(unseen);
+        if rewritten.upto > cleaned.upto.max(log_start) || rewritten.upto >= prepared.rewrite.upto {
+            cleaned.backoff_ms = 0;
+        } else if is_valid {
             // The store could not rewrite one of the log's files, and has logged the reason.
-            cleaned.stick(self.deps.env.clock.wall_ms());
+            cleaned.back_off(self.deps.env.clock.wall_ms());
         }
         cleaned.upto = cleaned.upto.max(rewritten.upto);
     }
@@ -343,6 +346,6 @@ impl Partition {
     pub fn is_uncleanable(&self) -> bool {
         let log_start = self.visible().log_start;
         let cleaned = self.cleaned.lock();
-        cleaned.stuck_ms > 0 || cleaned.opaque_upto > Some(log_start)
+        cleaned.backoff_ms > 0 || cleaned.unreadable_upto > Some(log_start)
     }
 }

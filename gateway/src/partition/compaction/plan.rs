@@ -3,11 +3,11 @@
 
 use store_adapter::store::Piece;
 
-pub use crate::config::{CompactionRules, WHOLE};
+pub use crate::config::{CompactionRules, RATIO_ONE};
 
 /// A log's state at the time of planning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Look {
+pub struct PlannerInput {
     /// First dirty offset: where the last compaction ended.
     pub clean_upto: i64,
     /// End offset of the last batch in a sealed file.
@@ -37,104 +37,104 @@ pub struct Plan {
 #[derive(Debug, Clone)]
 pub struct Planner {
     rules: CompactionRules,
-    look: Look,
+    input: PlannerInput,
     /// End offset of the last cleanable piece.
     end: i64,
     /// Whether the first uncleanable piece has been reached.
     ended: bool,
-    /// Cleanable bytes in sealed files; `open_bytes` counts those in the active file.
-    closed_bytes: u64,
-    open_bytes: u64,
-    first_time: Option<i64>,
-    open_time: Option<i64>,
+    /// Cleanable bytes in sealed files; `active_bytes` counts those in the active file.
+    sealed_bytes: u64,
+    active_bytes: u64,
+    first_timestamp: Option<i64>,
+    active_timestamp: Option<i64>,
 }
 
 impl Planner {
     /// Starts planning at the first dirty offset.
-    pub fn new(rules: CompactionRules, look: Look) -> Self {
+    pub fn new(rules: CompactionRules, input: PlannerInput) -> Self {
         Self {
             rules,
-            look,
-            end: look.clean_upto,
+            input,
+            end: input.clean_upto,
             ended: false,
-            closed_bytes: 0,
-            open_bytes: 0,
-            first_time: None,
-            open_time: None,
+            sealed_bytes: 0,
+            active_bytes: 0,
+            first_timestamp: None,
+            active_timestamp: None,
         }
     }
 
-    /// Adds the next piece, starting from [`Look::clean_upto`].
+    /// Adds the next piece, starting from [`PlannerInput::clean_upto`].
     pub fn push(&mut self, piece: &Piece) {
-        if self.ended || piece.last < self.look.clean_upto {
+        if self.ended || piece.last < self.input.clean_upto {
             return;
         }
-        let (rules, look) = (self.rules, self.look);
-        let young = look.now_ms.saturating_sub(piece.max_timestamp) < rules.min_lag_ms;
-        if piece.base >= look.upto || (rules.min_lag_ms > 0 && young) {
+        let (rules, input) = (self.rules, self.input);
+        let young = input.now_ms.saturating_sub(piece.max_timestamp) < rules.min_lag_ms;
+        if piece.base >= input.upto || (rules.min_lag_ms > 0 && young) {
             self.ended = true;
             return;
         }
-        self.first_time.get_or_insert(piece.max_timestamp);
-        self.end = piece.last.saturating_add(1).min(look.upto);
-        if piece.last < look.settled {
-            self.closed_bytes = self.closed_bytes.saturating_add(piece.bytes);
+        self.first_timestamp.get_or_insert(piece.max_timestamp);
+        self.end = piece.last.saturating_add(1).min(input.upto);
+        if piece.last < input.settled {
+            self.sealed_bytes = self.sealed_bytes.saturating_add(piece.bytes);
         } else {
-            self.open_bytes = self.open_bytes.saturating_add(piece.bytes);
-            self.open_time.get_or_insert(piece.max_timestamp);
+            self.active_bytes = self.active_bytes.saturating_add(piece.bytes);
+            self.active_timestamp.get_or_insert(piece.max_timestamp);
         }
     }
 
     /// Adds the next part (a run of pieces). Counting it whole gives an upper bound on the
     /// cleanable bytes.
     pub fn push_part(&mut self, part: &Piece) {
-        if self.ended || part.last < self.look.clean_upto || part.base >= self.look.upto {
+        if self.ended || part.last < self.input.clean_upto || part.base >= self.input.upto {
             return;
         }
-        if part.last < self.look.settled {
-            self.closed_bytes = self.closed_bytes.saturating_add(part.bytes);
+        if part.last < self.input.settled {
+            self.sealed_bytes = self.sealed_bytes.saturating_add(part.bytes);
         } else {
-            self.open_bytes = self.open_bytes.saturating_add(part.bytes);
-            self.open_time.get_or_insert(part.max_timestamp);
+            self.active_bytes = self.active_bytes.saturating_add(part.bytes);
+            self.active_timestamp.get_or_insert(part.max_timestamp);
         }
         // Stop at a part with a piece within `min.compaction.lag.ms`, unless that may be clean.
-        let young = self.look.now_ms.saturating_sub(part.max_timestamp) < self.rules.min_lag_ms;
-        self.ended = self.rules.min_lag_ms > 0 && young && part.base >= self.look.clean_upto;
+        let young = self.input.now_ms.saturating_sub(part.max_timestamp) < self.rules.min_lag_ms;
+        self.ended = self.rules.min_lag_ms > 0 && young && part.base >= self.input.clean_upto;
     }
 
     /// Sets the timestamp of the first dirty piece.
     pub fn begins(&mut self, first_time: i64) {
-        self.first_time = Some(first_time);
+        self.first_timestamp = Some(first_time);
     }
 
     /// Sets the timestamp of the first piece in the active file.
     pub fn opens(&mut self, open_time: i64) {
-        self.open_time = Some(open_time);
+        self.active_timestamp = Some(open_time);
     }
 
     /// Whether nothing is cleanable, regardless of further pieces.
     pub fn is_idle(&self) -> bool {
-        self.ended && self.closed_bytes == 0 && self.open_bytes == 0
+        self.ended && self.sealed_bytes == 0 && self.active_bytes == 0
     }
 
     /// Returns the plan if `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` is exceeded.
     /// `clean_bytes` is the size of the clean section.
     pub fn finish(&self, clean_bytes: u64) -> Option<Plan> {
-        let (rules, look) = (self.rules, self.look);
-        let age = |time: Option<i64>| time.map_or(0, |time| look.now_ms.saturating_sub(time));
-        let overdue = age(self.first_time) > rules.max_lag_ms;
-        let open = self.open_bytes;
-        let large = u64::try_from(look.segment_bytes).is_ok_and(|max| open > max);
-        let old = age(self.open_time) > look.segment_ms;
-        let seal = look.may_seal && open > 0 && (overdue || large || old);
+        let (rules, input) = (self.rules, self.input);
+        let age = |time: Option<i64>| time.map_or(0, |time| input.now_ms.saturating_sub(time));
+        let overdue = age(self.first_timestamp) > rules.max_lag_ms;
+        let open = self.active_bytes;
+        let large = u64::try_from(input.segment_bytes).is_ok_and(|max| open > max);
+        let old = age(self.active_timestamp) > input.segment_ms;
+        let seal = input.may_seal && open > 0 && (overdue || large || old);
         let dirty = self
-            .closed_bytes
+            .sealed_bytes
             .saturating_add(if seal { open } else { 0 });
         let all = u128::from(dirty.saturating_add(clean_bytes));
-        let filthy =
-            u128::from(dirty) * u128::from(WHOLE) > all * u128::from(rules.min_dirty_ratio);
+        let ratio_exceeded =
+            u128::from(dirty) * u128::from(RATIO_ONE) > all * u128::from(rules.min_dirty_ratio);
         let upto = self.end;
-        (dirty > 0 && (overdue || filthy)).then_some(Plan { upto, seal })
+        (dirty > 0 && (overdue || ratio_exceeded)).then_some(Plan { upto, seal })
     }
 }
 

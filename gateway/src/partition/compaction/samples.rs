@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use store_adapter::batch::{Batch, BatchHeader};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::ids::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
-use store_adapter::rebuild::each;
+use store_adapter::rebuild::for_each_record;
 use store_adapter::store::StoredBatch;
 
 /// Timestamp of the first record of every sample, ms.
@@ -111,7 +111,7 @@ pub(super) fn stored(batch: &Bytes) -> StoredBatch {
 
 /// Formats a batch's offset range, producer and delete horizon, and each record's offset,
 /// timestamp, key and value.
-pub(super) fn shown(batch: &Bytes) -> String {
+pub(super) fn describe(batch: &Bytes) -> String {
     let batch = Batch::parse(batch.clone()).expect("a batch that is right");
     let header = batch.header();
     let mut text = format!("{}..{}", header.base_offset, header.last_offset());
@@ -122,7 +122,7 @@ pub(super) fn shown(batch: &Bytes) -> String {
         write!(text, " until {horizon}").unwrap();
     }
     let mut count = 0;
-    each(batch.bytes(), |record| {
+    for_each_record(batch.bytes(), |record| {
         count += 1;
         let offset = header.base_offset + i64::from(record.offset_delta);
         let at = format!("{offset}@{}", record.timestamp);

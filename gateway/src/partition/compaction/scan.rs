@@ -6,17 +6,17 @@ use std::collections::BTreeSet;
 use store_adapter::batch::BatchHeader;
 use store_adapter::control::EndTxnMarker;
 use store_adapter::ids::ProducerId;
-use store_adapter::rebuild::each;
+use store_adapter::rebuild::for_each_record;
 use store_adapter::store::StoredBatch;
 
-use super::survivors::{Aborted, NewestOffsets};
+use super::filter::{AbortedIndex, NewestOffsets};
 
 /// Approximate memory per recorded marker.
 const MARKER_BYTES: usize = 32;
 
 /// Markers may use the budget divided by this, so that they never keep the scan from reaching the
 /// dirty section.
-const MARKERS_PART: usize = 2;
+const MARKER_BUDGET_DIVISOR: usize = 2;
 
 /// A scan of a log, from its log start offset or its first dirty offset.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub struct Scan {
     pub transactional: bool,
     /// Number of batches that could not be parsed.
     pub opaque: u64,
-    aborted: Aborted,
+    aborted: AbortedIndex,
     /// First dirty offset. Batches that end below it add no keys.
     dirty_from: i64,
     /// Memory budget in bytes.
@@ -44,7 +44,7 @@ pub struct Scan {
 
 impl Scan {
     /// Starts a scan that records keys from `dirty_from` on, until it uses `budget` bytes.
-    pub fn new(aborted: Aborted, dirty_from: i64, budget: usize, now_ms: i64) -> Self {
+    pub fn new(aborted: AbortedIndex, dirty_from: i64, budget: usize, now_ms: i64) -> Self {
         Self {
             newest: NewestOffsets::default(),
             needless_markers: BTreeSet::new(),
@@ -95,11 +95,11 @@ impl Scan {
             // Other control record types do not end a transaction.
             return;
         }
-        let is_left = self.open.remove(&header.producer_id);
+        let has_batches = self.open.remove(&header.producer_id);
         let horizon = header.delete_horizon();
-        let waits = horizon.is_some_and(|horizon| self.now_ms < horizon);
-        let room = self.marker_bytes() + MARKER_BYTES <= self.budget / MARKERS_PART;
-        if !is_left && !waits && room {
+        let horizon_pending = horizon.is_some_and(|horizon| self.now_ms < horizon);
+        let fits = self.marker_bytes() + MARKER_BYTES <= self.budget / MARKER_BUDGET_DIVISOR;
+        if !has_batches && !horizon_pending && fits {
             self.needless_markers.insert(header.base_offset);
         }
     }
@@ -113,13 +113,13 @@ impl Scan {
             return;
         }
         let newest = &mut self.newest;
-        let looked = each(&batch.bytes, |record| {
+        let parsed = for_each_record(&batch.bytes, |record| {
             let delta = i64::from(record.offset_delta);
             if let Some(key) = record.key {
                 newest.note(key, header.base_offset.saturating_add(delta));
             }
         });
-        self.opaque += u64::from(looked.is_err());
+        self.opaque += u64::from(parsed.is_err());
     }
 }
 
@@ -132,8 +132,8 @@ mod tests {
     use super::*;
     use crate::partition::compaction::samples::{in_txn, marker, plain, stored};
 
-    fn aborted() -> Aborted {
-        Aborted::new(&[AbortedTxn {
+    fn aborted() -> AbortedIndex {
+        AbortedIndex::new(&[AbortedTxn {
             producer_id: ProducerId(8),
             first_offset: 10,
             last_offset: 12,
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_those_of_what_is_new_and_not_aborted() {
+    fn offset_map_holds_only_dirty_keys_that_are_not_aborted() {
         let mut scan = Scan::new(aborted(), 5, 1 << 20, 0);
         for batch in [
             plain(0, "old=1 a=1"),
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_is_needed_while_a_batch_of_its_transaction_is_there() {
+    fn marker_is_needed_while_its_transaction_has_a_batch() {
         let mut scan = Scan::new(aborted(), 0, 1 << 20, 0);
         for batch in [
             marker(2, 7, true),
@@ -179,8 +179,8 @@ mod tests {
     }
 
     #[test]
-    fn markers_do_not_keep_it_from_what_is_new() {
-        let mut scan = Scan::new(Aborted::default(), 100, 1_000, 0);
+    fn markers_leave_half_the_budget_for_dirty_keys() {
+        let mut scan = Scan::new(AbortedIndex::default(), 100, 1_000, 0);
         for offset in 0..100 {
             assert!(scan.take(&stored(&marker(offset, 7, true))), "{offset}");
         }
@@ -191,13 +191,13 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_that_waits_for_its_horizon_is_not_noted() {
+    fn marker_is_not_recorded_before_its_delete_horizon() {
         let with_horizon = match rebuild(&marker(2, 7, true), Some(500), |_| true) {
             Ok(Rebuilt::Batch(batch)) => batch,
             other => panic!("{other:?}"),
         };
         for (now_ms, noted) in [(499, &[][..]), (500, &[2])] {
-            let mut scan = Scan::new(Aborted::default(), 0, 1 << 20, now_ms);
+            let mut scan = Scan::new(AbortedIndex::default(), 0, 1 << 20, now_ms);
             assert!(scan.take(&stored(&with_horizon)));
             assert_eq!(scan.needless_markers, noted.iter().copied().collect());
         }
@@ -220,14 +220,14 @@ mod tests {
     }
 
     #[test]
-    fn it_ends_when_the_memory_does() {
-        let mut scan = Scan::new(Aborted::default(), 0, 300, 0);
+    fn scan_stops_when_the_memory_budget_is_exhausted() {
+        let mut scan = Scan::new(AbortedIndex::default(), 0, 300, 0);
         assert!(scan.take(&stored(&plain(0, "a=1 b=1"))));
         assert!(scan.take(&stored(&plain(2, "a=1 b=1 c=1"))));
         assert!(!scan.take(&stored(&plain(5, "d=1 e=1"))));
         assert_eq!(scan.end(), 7);
         // One batch is always scanned, however small the budget.
-        let mut scan = Scan::new(Aborted::default(), 0, 1, 0);
+        let mut scan = Scan::new(AbortedIndex::default(), 0, 1, 0);
         assert!(!scan.take(&stored(&plain(0, "a=1 b=1"))));
         assert_eq!(scan.end(), 2);
     }

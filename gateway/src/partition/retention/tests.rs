@@ -6,8 +6,8 @@ use store_adapter::memory::MemoryStore;
 use store_adapter::store::LogStore;
 
 use super::*;
-use crate::partition::guard::Opening;
-use crate::partition::testing::{LOG, Numbers, SHARD, lead};
+use crate::partition::guard::TxnStart;
+use crate::partition::testing::{LOG, SHARD, SeededRng, lead};
 use crate::protocol::admitted::Admitted;
 
 fn pieces(sizes_and_times: &[(u64, i64)]) -> Vec<Piece> {
@@ -22,8 +22,8 @@ fn pieces(sizes_and_times: &[(u64, i64)]) -> Vec<Piece> {
         .collect()
 }
 
-fn held(pieces: &[Piece], now_ms: i64) -> Held {
-    Held {
+fn input(pieces: &[Piece], now_ms: i64) -> RetentionInput {
+    RetentionInput {
         start: 0,
         upto: pieces.last().map_or(0, |piece| piece.last + 1),
         bytes: pieces.iter().map(|piece| piece.bytes).sum(),
@@ -31,40 +31,40 @@ fn held(pieces: &[Piece], now_ms: i64) -> Held {
     }
 }
 
-fn judged(rules: RetentionRules, held: Held, pieces: &[Piece]) -> i64 {
-    let mut judge = Judge::new(rules, held);
-    if pieces.iter().all(|piece| judge.push(piece)) {
-        judge.finish()
+fn new_start(rules: RetentionRules, input: RetentionInput, pieces: &[Piece]) -> i64 {
+    let mut planner = RetentionPlanner::new(rules, input);
+    if pieces.iter().all(|piece| planner.push(piece)) {
+        planner.finish()
     } else {
-        judge.start()
+        planner.start()
     }
 }
 
 /// Reference model: splits the whole log into segments, then deletes the expired ones.
-fn naive(rules: RetentionRules, held: Held, pieces: &[Piece]) -> i64 {
+fn naive(rules: RetentionRules, input: RetentionInput, pieces: &[Piece]) -> i64 {
     let mut segments: Vec<Vec<Piece>> = Vec::new();
     for piece in pieces {
         let fits = segments.last().is_some_and(|segment| {
             let bytes: u64 = segment.iter().map(|p| p.bytes).sum();
-            let reach = piece.max_timestamp - segment[0].max_timestamp;
+            let time_span = piece.max_timestamp - segment[0].max_timestamp;
             bytes + piece.bytes <= u64::try_from(rules.segment_bytes).unwrap()
-                && reach <= rules.segment_ms
+                && time_span <= rules.segment_ms
         });
         match segments.last_mut() {
             Some(segment) if fits => segment.push(*piece),
             _ => segments.push(vec![*piece]),
         }
     }
-    let mut start = held.start;
-    let mut left = i128::from(held.bytes);
+    let mut start = input.start;
+    let mut left = i128::from(input.bytes);
     for segment in segments {
         let end = segment.last().unwrap().last + 1;
         let newest = segment.iter().map(|p| p.max_timestamp).max().unwrap();
         let bytes: u64 = segment.iter().map(|p| p.bytes).sum();
-        let old = rules.retention_ms >= 0 && held.now_ms - newest > rules.retention_ms;
+        let old = rules.retention_ms >= 0 && input.now_ms - newest > rules.retention_ms;
         let after = left - i128::from(bytes);
         let over = rules.retention_bytes >= 0 && after >= i128::from(rules.retention_bytes);
-        if end > held.upto || !(old || over) {
+        if end > input.upto || !(old || over) {
             break;
         }
         start = end;
@@ -73,7 +73,7 @@ fn naive(rules: RetentionRules, held: Held, pieces: &[Piece]) -> i64 {
     start
 }
 
-const FOR_EVER: RetentionRules = RetentionRules {
+const FOREVER: RetentionRules = RetentionRules {
     retention_ms: -1,
     retention_bytes: -1,
     segment_bytes: 100,
@@ -81,65 +81,65 @@ const FOR_EVER: RetentionRules = RetentionRules {
 };
 
 #[test]
-fn a_segment_goes_when_its_newest_record_is_too_old() {
+fn segment_expires_when_its_newest_record_exceeds_retention_ms() {
     let rules = RetentionRules {
         retention_ms: 50,
-        ..FOR_EVER
+        ..FOREVER
     };
     let log = pieces(&[(60, 10), (40, 30), (60, 20), (60, 90), (60, 5)]);
     // Segments: 0..20 (newest 30), 20..30 (20), 30..40 (90), 40..50 (5).
     for (now, start) in [(60, 0), (80, 0), (81, 30), (140, 30), (141, 50)] {
-        assert_eq!(judged(rules, held(&log, now), &log), start, "at {now}");
+        assert_eq!(new_start(rules, input(&log, now), &log), start, "at {now}");
     }
-    assert_eq!(judged(FOR_EVER, held(&log, i64::MAX), &log), 0);
+    assert_eq!(new_start(FOREVER, input(&log, i64::MAX), &log), 0);
 }
 
 #[test]
-fn the_oldest_go_while_the_others_are_enough() {
+fn oldest_segments_are_deleted_down_to_retention_bytes() {
     let log = pieces(&[(100, 0), (100, 0), (100, 0), (50, 0)]);
     for (kept, start) in [(351, 0), (251, 0), (250, 10), (249, 10), (150, 20), (0, 40)] {
         let rules = RetentionRules {
             retention_bytes: kept,
-            ..FOR_EVER
+            ..FOREVER
         };
-        assert_eq!(judged(rules, held(&log, 0), &log), start, "{kept}");
+        assert_eq!(new_start(rules, input(&log, 0), &log), start, "{kept}");
     }
 }
 
 #[test]
-fn nothing_goes_that_is_not_committed_or_belongs_to_an_open_transaction() {
+fn nothing_is_deleted_past_the_upper_bound() {
     let log = pieces(&[(100, 0), (100, 0), (100, 0)]);
     let rules = RetentionRules {
         retention_ms: 0,
-        ..FOR_EVER
+        ..FOREVER
     };
     for (upto, start) in [(0, 0), (9, 0), (10, 10), (29, 20), (30, 30)] {
-        let held = Held {
+        let held = RetentionInput {
             upto,
-            ..held(&log, 1)
+            ..input(&log, 1)
         };
-        assert_eq!(judged(rules, held, &log), start, "up to {upto}");
+        assert_eq!(new_start(rules, held, &log), start, "up to {upto}");
     }
 }
 
 #[test]
-fn segments_end_with_their_time_too() {
+fn segments_roll_on_segment_ms() {
     let rules = RetentionRules {
         retention_ms: 10_000,
         segment_bytes: 1 << 40,
-        ..FOR_EVER
+        ..FOREVER
     };
     let log = pieces(&[(1, 0), (1, 1000), (1, 1001), (1, 2001), (1, 2002)]);
-    assert_eq!(judged(rules, held(&log, 11_001), &log), 20);
-    assert_eq!(judged(rules, held(&log, 12_002), &log), 40);
+    assert_eq!(new_start(rules, input(&log, 11_001), &log), 20);
+    assert_eq!(new_start(rules, input(&log, 12_002), &log), 40);
 }
 
 /// Merges pieces into parts at random. Also returns the bytes added before the log start offset.
-fn parts(pieces: &[Piece], numbers: &mut Numbers) -> (Vec<Piece>, u64) {
+fn parts(pieces: &[Piece], rng: &mut SeededRng) -> (Vec<Piece>, u64) {
     let mut parts: Vec<Piece> = Vec::new();
     for piece in pieces {
         match parts.last_mut() {
-            Some(last) if numbers.below(2) == 0 => {
+            Some(last) if rng.below(2) == 0 => {
                 last.last = piece.last;
                 last.bytes += piece.bytes;
                 last.max_timestamp = last.max_timestamp.max(piece.max_timestamp);
@@ -147,79 +147,79 @@ fn parts(pieces: &[Piece], numbers: &mut Numbers) -> (Vec<Piece>, u64) {
             _ => parts.push(*piece),
         }
     }
-    let more = numbers.below(3).unsigned_abs() * 20;
-    if let Some(first) = parts.first_mut().filter(|_| more > 0) {
+    let trimmed_bytes = rng.below(3).unsigned_abs() * 20;
+    if let Some(first) = parts.first_mut().filter(|_| trimmed_bytes > 0) {
         first.base -= 5;
-        first.bytes += more;
-        first.max_timestamp = first.max_timestamp.max(numbers.below(3000));
+        first.bytes += trimmed_bytes;
+        first.max_timestamp = first.max_timestamp.max(rng.below(3000));
     }
-    (parts, more)
+    (parts, trimmed_bytes)
 }
 
 #[test]
-fn it_decides_as_the_naive_model_does() {
-    let (mut went, mut kept, mut stayed) = (0, 0, 0);
+fn retention_matches_the_naive_model() {
+    let (mut expired, mut kept, mut unexpired) = (0, 0, 0);
     for seed in 0..20_000 {
-        let mut numbers = Numbers(seed);
-        let count = numbers.below(12);
+        let mut rng = SeededRng(seed);
+        let count = rng.below(12);
         let log: Vec<(u64, i64)> = (0..count)
-            .map(|_| (numbers.below(80).unsigned_abs() + 1, numbers.below(3000)))
+            .map(|_| (rng.below(80).unsigned_abs() + 1, rng.below(3000)))
             .collect();
         let log = pieces(&log);
         let or_never = |number: i64| if number % 2 == 0 { number } else { -1 };
         let rules = RetentionRules {
-            retention_ms: or_never(numbers.below(3000)),
-            retention_bytes: or_never(numbers.below(500)),
-            segment_bytes: numbers.below(200) + 1,
-            segment_ms: numbers.below(3000) + 1,
+            retention_ms: or_never(rng.below(3000)),
+            retention_bytes: or_never(rng.below(500)),
+            segment_bytes: rng.below(200) + 1,
+            segment_ms: rng.below(3000) + 1,
         };
-        let mut held = held(&log, numbers.below(6000));
-        if numbers.below(2) == 0 {
-            held.upto = numbers.below(held.upto + 1);
+        let mut held = input(&log, rng.below(6000));
+        if rng.below(2) == 0 {
+            held.upto = rng.below(held.upto + 1);
         }
         let expected = naive(rules, held, &log);
-        assert_eq!(judged(rules, held, &log), expected, "seed {seed}");
+        assert_eq!(new_start(rules, held, &log), expected, "seed {seed}");
         if let Some(first) = log.first() {
-            let (parts, more) = parts(&log, &mut numbers);
-            let held = Held {
-                bytes: held.bytes + more,
+            let (parts, trimmed_bytes) = parts(&log, &mut rng);
+            let input = RetentionInput {
+                bytes: held.bytes + trimmed_bytes,
                 ..held
             };
-            let keeps = keeps_all(rules, held, first.max_timestamp, &parts);
+            let keeps = keeps_all(rules, input, first.max_timestamp, &parts);
             assert!(!keeps || expected == 0, "seed {seed}");
             kept += i32::from(keeps);
-            stayed += i32::from(expected == 0);
+            unexpired += i32::from(expected == 0);
         }
-        went += i32::from(expected > 0);
+        expired += i32::from(expected > 0);
     }
-    assert!(went > 2000, "{went}");
+    assert!(expired > 2000, "{expired}");
     // The fast path must detect most of the cases in which nothing expires.
-    assert!(kept > stayed / 2, "{kept} of {stayed}");
+    assert!(kept > unexpired / 2, "{kept} of {unexpired}");
 }
 
 /// Two records with timestamp 0, in a transaction of producer `id` unless it is -1.
 fn batch(id: i64) -> Batch {
-    let of_txn = id >= 0;
+    let transactional = id >= 0;
     let header = BatchHeader {
         base_offset: 0,
         batch_length: 0,
         leader_epoch: 0,
         magic: 2,
         crc: 0,
-        attributes: if of_txn { 0x10 } else { 0 },
+        attributes: if transactional { 0x10 } else { 0 },
         last_offset_delta: 1,
         base_timestamp: 0,
         max_timestamp: 0,
         producer_id: ProducerId(id),
-        producer_epoch: ProducerEpoch(if of_txn { 0 } else { -1 }),
-        base_sequence: Sequence(if of_txn { 0 } else { -1 }),
+        producer_epoch: ProducerEpoch(if transactional { 0 } else { -1 }),
+        base_sequence: Sequence(if transactional { 0 } else { -1 }),
         records_count: 2,
     };
     Batch::assemble(header, &[12, 0, 0, 0, 1, 0, 0, 12, 0, 0, 2, 1, 0, 0])
 }
 
 #[tokio::test]
-async fn a_partition_begins_later_and_never_behind_an_open_transaction() {
+async fn retention_advances_the_log_start_up_to_an_open_transaction() {
     let store = Arc::new(MemoryStore::new());
     let owner = OwnerEpoch::single(1);
     store.open_shard(SHARD, owner).await.unwrap();
@@ -229,15 +229,15 @@ async fn a_partition_begins_later_and_never_behind_an_open_transaction() {
         retention_ms: 5,
         retention_bytes: 0,
         segment_bytes: 1,
-        ..FOR_EVER
+        ..FOREVER
     };
     assert_eq!(partition.apply_retention(rules, i64::MAX).await, Ok(None));
     for id in [-1, -1, -1, 7, -1] {
-        let opening = Opening::Unverified;
+        let opening = TxnStart::Unverified;
         let ticket = partition.append_opening(&batch(id), opening, Admitted::default());
         ticket.outcome().await.unwrap();
     }
-    let never = partition.apply_retention(FOR_EVER, i64::MAX).await;
+    let never = partition.apply_retention(FOREVER, i64::MAX).await;
     assert_eq!(never, Ok(None));
     let by_time = RetentionRules {
         retention_bytes: -1,

@@ -3,7 +3,7 @@
 use store_adapter::batch::BatchHeader;
 use store_adapter::records::{Record, Records, walk};
 
-use super::{InvalidRecord, RecordRefusal, RefusedRecord, ValidateError};
+use super::{InvalidRecord, RecordRejection, RejectedRecord, ValidateError};
 use crate::config::{TimestampType, TopicRules};
 
 const NO_TIMESTAMP: i64 = -1;
@@ -18,8 +18,8 @@ pub(super) struct RecordCheck<'a> {
     now_ms: i64,
     /// The producer set the LogAppendTime attribute.
     claims_append_time: bool,
-    refused: Vec<RefusedRecord>,
-    timestamp_refused: bool,
+    rejected: Vec<RejectedRecord>,
+    timestamp_rejected: bool,
 }
 
 impl<'a> RecordCheck<'a> {
@@ -34,21 +34,22 @@ impl<'a> RecordCheck<'a> {
             max_timestamp: NO_TIMESTAMP,
             now_ms,
             claims_append_time: header.is_log_append_time(),
-            refused: Vec::new(),
-            timestamp_refused: false,
+            rejected: Vec::new(),
+            timestamp_rejected: false,
         }
     }
 
     /// Checks uncompressed records. Returns the largest timestamp, -1 if there is none.
-    pub(super) fn plain(mut self, records: &[u8]) -> Result<i64, ValidateError> {
-        let records = Records::unpacked(&self.header, records).map_err(InvalidRecord::Record)?;
+    pub(super) fn uncompressed(mut self, records: &[u8]) -> Result<i64, ValidateError> {
+        let records =
+            Records::decompressed(&self.header, records).map_err(InvalidRecord::Record)?;
         for (index, record) in (0..).zip(records) {
             self.record(index, &record.map_err(InvalidRecord::Record)?)?;
         }
         self.finish()
     }
 
-    /// Like [`Self::plain`], for compressed records. Subtracts their decompressed size from
+    /// Like [`Self::uncompressed`], for compressed records. Subtracts their decompressed size from
     /// `budget`.
     pub(super) fn compressed(
         mut self,
@@ -75,9 +76,9 @@ impl<'a> RecordCheck<'a> {
         }
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
         if self.rules.compact && record.key.is_none() {
-            self.refuse(index, RecordRefusal::NullKey);
+            self.reject(index, RecordRejection::NullKey);
         } else if let Some(why) = self.timestamp(record.timestamp) {
-            self.refuse(index, why);
+            self.reject(index, why);
         }
         Ok(())
     }
@@ -88,54 +89,54 @@ impl<'a> RecordCheck<'a> {
         let header = self.header;
         self.max_timestamp = header.max_timestamp;
         match self.timestamp(header.max_timestamp) {
-            Some(RecordRefusal::TimestampType) => {
+            Some(RecordRejection::TimestampType) => {
                 // The timestamp type applies to every record.
                 for index in 0..header.records_count {
-                    self.refuse(index, RecordRefusal::TimestampType);
-                    if self.refused.len() == RECORD_ERRORS_MAX {
+                    self.reject(index, RecordRejection::TimestampType);
+                    if self.rejected.len() == RECORD_ERRORS_MAX {
                         break;
                     }
                 }
             }
             // The header does not show which record has the largest timestamp.
-            Some(_) => self.timestamp_refused = true,
+            Some(_) => self.timestamp_rejected = true,
             None => {
                 if let Some(why) = self.timestamp(header.base_timestamp) {
-                    self.refuse(0, why);
+                    self.reject(0, why);
                 }
             }
         }
         self.finish()
     }
 
-    fn timestamp(&self, timestamp: i64) -> Option<RecordRefusal> {
+    fn timestamp(&self, timestamp: i64) -> Option<RecordRejection> {
         let create_time = self.rules.timestamp_type == TimestampType::CreateTime;
         if !create_time || timestamp == NO_TIMESTAMP {
             return self
                 .claims_append_time
-                .then_some(RecordRefusal::TimestampType);
+                .then_some(RecordRejection::TimestampType);
         }
         let age = self.now_ms.saturating_sub(timestamp);
         let ahead = timestamp.saturating_sub(self.now_ms);
-        let refused =
+        let out_of_range =
             age > self.rules.timestamp_before_max_ms || ahead > self.rules.timestamp_after_max_ms;
-        refused.then_some(RecordRefusal::Timestamp(timestamp))
+        out_of_range.then_some(RecordRejection::Timestamp(timestamp))
     }
 
-    fn refuse(&mut self, index: i32, why: RecordRefusal) {
-        self.timestamp_refused |= why != RecordRefusal::NullKey;
-        if self.refused.len() < RECORD_ERRORS_MAX {
-            self.refused.push(RefusedRecord { index, why });
+    fn reject(&mut self, index: i32, why: RecordRejection) {
+        self.timestamp_rejected |= why != RecordRejection::NullKey;
+        if self.rejected.len() < RECORD_ERRORS_MAX {
+            self.rejected.push(RejectedRecord { index, why });
         }
     }
 
     fn finish(self) -> Result<i64, ValidateError> {
-        if self.timestamp_refused {
-            Err(ValidateError::InvalidTimestamp(self.refused))
-        } else if self.refused.is_empty() {
+        if self.timestamp_rejected {
+            Err(ValidateError::InvalidTimestamp(self.rejected))
+        } else if self.rejected.is_empty() {
             Ok(self.max_timestamp)
         } else {
-            Err(ValidateError::InvalidRecords(self.refused))
+            Err(ValidateError::InvalidRecords(self.rejected))
         }
     }
 }

@@ -12,7 +12,7 @@ const NOW: i64 = 1_700_000_000_000;
 /// The gzip magic followed by garbage, for tests that never decompress.
 const GZIPPED: &[u8] = b"\x1f\x8bopaque";
 /// The leading bytes of each codec. zstd has a regular and a skippable frame.
-const BEGINNINGS: [(i16, &[u8]); 5] = [
+const CODEC_MAGICS: [(i16, &[u8]); 5] = [
     (1, b"\x1f\x8b"),
     (2, b""),
     (3, b"\x04\x22\x4d\x18\x60"),
@@ -39,19 +39,19 @@ fn header(count: i32) -> BatchHeader {
 }
 
 /// Zigzag of a small number in one byte.
-fn small(value: i8) -> u8 {
+fn zigzag(value: i8) -> u8 {
     ((value << 1) ^ (value >> 7)).cast_unsigned()
 }
 
 /// A record with a one-byte key (or null), no value; deltas below 64.
 fn record(offset_delta: i8, timestamp_delta: i8, key: Option<u8>) -> Vec<u8> {
-    let mut body = vec![0, small(timestamp_delta), small(offset_delta)];
+    let mut body = vec![0, zigzag(timestamp_delta), zigzag(offset_delta)];
     match key {
         Some(key) => body.extend([2, key]),
         None => body.push(1),
     }
     body.extend([1, 0]);
-    body.insert(0, small(i8::try_from(body.len()).unwrap()));
+    body.insert(0, zigzag(i8::try_from(body.len()).unwrap()));
     body
 }
 
@@ -61,15 +61,15 @@ fn keyed(count: i8) -> Vec<u8> {
         .collect()
 }
 
-fn sent(header: BatchHeader, records: &[u8]) -> Bytes {
+fn encoded(header: BatchHeader, records: &[u8]) -> Bytes {
     Batch::assemble(header, records).bytes().clone()
 }
 
-fn check_with(rules: &TopicRules, bytes: &Bytes) -> Result<Valid, ValidateError> {
+fn check_with(rules: &TopicRules, bytes: &Bytes) -> Result<ValidatedBatch, ValidateError> {
     batch(single_batch(Some(bytes), 9)?, rules, NOW)
 }
 
-fn check(bytes: &Bytes) -> Result<Valid, ValidateError> {
+fn check(bytes: &Bytes) -> Result<ValidatedBatch, ValidateError> {
     check_with(&TopicRules::default(), bytes)
 }
 
@@ -81,7 +81,7 @@ fn code(bytes: &Bytes) -> i16 {
 fn code_of(change: impl FnOnce(&mut BatchHeader)) -> i16 {
     let mut header = header(2);
     change(&mut header);
-    code(&sent(header, &keyed(2)))
+    code(&encoded(header, &keyed(2)))
 }
 
 fn rules(timestamp_type: TimestampType) -> TopicRules {
@@ -93,7 +93,7 @@ fn rules(timestamp_type: TimestampType) -> TopicRules {
 
 #[test]
 fn a_good_batch_is_kept_as_sent() {
-    let bytes = sent(header(3), &keyed(3));
+    let bytes = encoded(header(3), &keyed(3));
     let valid = check(&bytes).unwrap();
     assert_eq!(valid.batch.bytes().as_ptr(), bytes.as_ptr());
     assert_eq!(valid.batch.bytes(), &bytes);
@@ -104,7 +104,7 @@ fn a_good_batch_is_kept_as_sent() {
 /// Kafka does not reject it cleanly.
 #[test]
 fn malformed_records_have_kafkas_codes() {
-    let good = sent(header(2), &keyed(2));
+    let good = encoded(header(2), &keyed(2));
     let first = |len: usize| code(&good.slice(..len));
     for len in [0, 11, 16, 17, 60] {
         assert_eq!(first(len), 87, "{len} bytes");
@@ -168,7 +168,7 @@ fn malformed_fields_have_kafkas_codes() {
 
 #[test]
 fn malformed_record_bytes_have_kafkas_codes() {
-    let records = |bytes: &[u8]| code(&sent(header(1), bytes));
+    let records = |bytes: &[u8]| code(&encoded(header(1), bytes));
     assert_eq!(records(&record(0, 0, None)), 0);
     // Length negative, beyond the batch; key beyond the record; header count -1 and 10^6; header
     // key null; bytes after the last record.
@@ -190,7 +190,7 @@ fn offset_deltas_count_from_zero() {
             .iter()
             .flat_map(|delta| record(*delta, 0, None))
             .collect();
-        check(&sent(header(3), &records))
+        check(&encoded(header(3), &records))
     };
     assert!(deltas([0, 1, 2]).is_ok());
     for (bad, index) in [
@@ -229,7 +229,7 @@ fn producer_fields_must_agree() {
 
 #[test]
 fn size_is_checked_before_the_crc_and_after_the_base_offset() {
-    let bytes = sent(header(2), &keyed(2));
+    let bytes = encoded(header(2), &keyed(2));
     let len = i64::try_from(bytes.len()).unwrap();
     let limited = |max_message_bytes| TopicRules {
         max_message_bytes,
@@ -238,14 +238,14 @@ fn size_is_checked_before_the_crc_and_after_the_base_offset() {
     assert!(check_with(&limited(len), &bytes).is_ok());
     let too_large = check_with(&limited(len - 1), &bytes).unwrap_err();
     assert_eq!(error_code::validate(&too_large).code(), 10);
-    let mut damaged = bytes.to_vec();
-    damaged[17] ^= 1;
-    let damaged = Bytes::from(damaged);
-    let too_large = check_with(&limited(len - 1), &damaged).unwrap_err();
+    let mut corrupt = bytes.to_vec();
+    corrupt[17] ^= 1;
+    let corrupt = Bytes::from(corrupt);
+    let too_large = check_with(&limited(len - 1), &corrupt).unwrap_err();
     assert_eq!(error_code::validate(&too_large).code(), 10);
     let mut moved = header(2);
     moved.base_offset = 1;
-    let error = check_with(&limited(1), &sent(moved, &keyed(2))).unwrap_err();
+    let error = check_with(&limited(1), &encoded(moved, &keyed(2))).unwrap_err();
     assert_eq!(error_code::validate(&error).code(), 87);
     // Trailing bytes after the batch do not count toward its size.
     let longer = Bytes::from([&bytes[..], &[0; 11]].concat());
@@ -254,7 +254,7 @@ fn size_is_checked_before_the_crc_and_after_the_base_offset() {
 
 #[test]
 fn a_batch_fits_into_a_segment() {
-    let bytes = sent(header(2), &keyed(2));
+    let bytes = encoded(header(2), &keyed(2));
     let len = i64::try_from(bytes.len()).unwrap();
     let limited = |segment_bytes| TopicRules {
         retention: RetentionRules {
@@ -272,7 +272,7 @@ fn a_batch_fits_into_a_segment() {
 fn zstd_needs_version_seven() {
     let mut zstd = header(1);
     zstd.attributes = 4;
-    let bytes = sent(zstd, b"opaque");
+    let bytes = encoded(zstd, b"opaque");
     assert_eq!(
         single_batch(Some(&bytes), 6),
         Err(ValidateError::UnsupportedCompression)
@@ -294,14 +294,14 @@ fn header_code(bytes: &Bytes) -> i16 {
 }
 
 #[test]
-fn compressed_batches_can_be_judged_by_their_header() {
+fn header_validation_checks_codec_magic_and_record_count() {
     let compressed = |codec: i16, payload: &[u8]| {
         let mut header = header(2);
         header.attributes = codec;
-        header_code(&sent(header, payload))
+        header_code(&encoded(header, payload))
     };
-    for (codec, begins) in BEGINNINGS {
-        assert_eq!(compressed(codec, &[begins, b"opaque"].concat()), 0);
+    for (codec, magic) in CODEC_MAGICS {
+        assert_eq!(compressed(codec, &[magic, b"opaque"].concat()), 0);
         assert_eq!(compressed(codec, b""), 87);
     }
     for codec in [1, 3, 4] {
@@ -310,16 +310,16 @@ fn compressed_batches_can_be_judged_by_their_header() {
     let mut header = header(2);
     header.attributes = 1;
     header.last_offset_delta = 5;
-    assert_eq!(header_code(&sent(header, GZIPPED)), 87);
+    assert_eq!(header_code(&encoded(header, GZIPPED)), 87);
 }
 
 #[test]
-fn timestamps_must_be_near() {
+fn timestamps_must_be_within_the_configured_range() {
     let at = |delta_ms: i64| {
         let mut header = header(1);
         header.base_timestamp = NOW + delta_ms;
         header.max_timestamp = NOW + delta_ms;
-        sent(header, &record(0, 0, None))
+        encoded(header, &record(0, 0, None))
     };
     assert_eq!(code(&at(3_600_000)), 0);
     assert_eq!(code(&at(3_600_001)), 32);
@@ -327,7 +327,7 @@ fn timestamps_must_be_near() {
     assert_eq!(code(&at(-NOW)), 0);
     let mut oldest = header(1);
     oldest.base_timestamp = i64::MIN;
-    assert_eq!(code(&sent(oldest, &record(0, 0, None))), 0);
+    assert_eq!(code(&encoded(oldest, &record(0, 0, None))), 0);
     let rules = TopicRules {
         timestamp_before_max_ms: 1_000,
         ..TopicRules::default()
@@ -335,32 +335,32 @@ fn timestamps_must_be_near() {
     assert!(check_with(&rules, &at(-1_000)).is_ok());
     let error = check_with(&rules, &at(-1_001)).unwrap_err();
     assert_eq!(error_code::validate(&error).code(), 32);
-    let named: Vec<_> = error.record_errors().map(|(index, _)| index).collect();
-    assert_eq!(named, [0]);
+    let reported: Vec<_> = error.record_errors().map(|(index, _)| index).collect();
+    assert_eq!(reported, [0]);
     // -1 is no timestamp.
     assert!(check_with(&rules, &at(-NOW - 1)).is_ok());
 }
 
 #[test]
-fn one_bad_timestamp_refuses_the_batch_and_is_named() {
+fn invalid_timestamp_rejects_the_batch_and_reports_the_record() {
     let mut late = header(3);
     late.base_timestamp = NOW + 3_600_000 - 1;
     let records = [record(0, 0, None), record(1, 9, None), record(2, 1, None)].concat();
-    let error = check(&sent(late, &records)).unwrap_err();
-    let expected = RefusedRecord {
+    let error = check(&encoded(late, &records)).unwrap_err();
+    let expected = RejectedRecord {
         index: 1,
-        why: RecordRefusal::Timestamp(NOW + 3_600_008),
+        why: RecordRejection::Timestamp(NOW + 3_600_008),
     };
     assert_eq!(error, ValidateError::InvalidTimestamp(vec![expected]));
 }
 
 #[test]
-fn compressed_timestamps_are_those_of_the_header() {
+fn header_validation_checks_the_header_timestamps() {
     let at = |base: i64, max: i64| {
         let mut header = header(2);
         header.attributes = 1;
         (header.base_timestamp, header.max_timestamp) = (base, max);
-        sent(header, GZIPPED)
+        encoded(header, GZIPPED)
     };
     assert_eq!(header_code(&at(NOW, NOW)), 0);
     assert_eq!(header_code(&at(NOW, NOW + 3_600_001)), 32);
@@ -378,7 +378,7 @@ fn max_timestamp_is_corrected() {
     let mut low = header(2);
     low.max_timestamp = 5;
     let records = [record(0, 3, None), record(1, 40, None)].concat();
-    let bytes = sent(low, &records);
+    let bytes = encoded(low, &records);
     let valid = check(&bytes).unwrap();
     assert_eq!(valid.batch.header().max_timestamp, NOW + 40);
     assert_eq!(valid.batch.bytes()[HEADER_LEN..], bytes[HEADER_LEN..]);
@@ -389,7 +389,7 @@ fn max_timestamp_is_corrected() {
 fn log_append_time_is_set_by_the_log() {
     let valid = check_with(
         &rules(TimestampType::LogAppendTime),
-        &sent(header(2), &keyed(2)),
+        &encoded(header(2), &keyed(2)),
     );
     let valid = valid.unwrap();
     assert_eq!(valid.log_append_time, Some(NOW));
@@ -399,7 +399,7 @@ fn log_append_time_is_set_by_the_log() {
     // The producer's timestamps are not validated.
     let mut far = header(1);
     far.base_timestamp = NOW + 10_000_000;
-    let far = sent(far, &record(0, 0, None));
+    let far = encoded(far, &record(0, 0, None));
     assert!(check_with(&rules(TimestampType::LogAppendTime), &far).is_ok());
     assert_eq!(code(&far), 32);
 }
@@ -409,33 +409,33 @@ fn a_producer_cannot_claim_log_append_time() {
     let mut claims = header(3);
     claims.attributes = 0x08;
     // On a topic with CreateTime, the bit is cleared, timestamps are kept and the CRC is valid.
-    let valid = check(&sent(claims, &keyed(3))).unwrap();
+    let valid = check(&encoded(claims, &keyed(3))).unwrap();
     let parsed = Batch::parse(valid.batch.bytes().clone()).unwrap();
     assert!(!parsed.header().is_log_append_time());
     assert_eq!(parsed.header().max_timestamp, NOW);
     // On a topic with LogAppendTime: an error for every record.
     let error = check_with(
         &rules(TimestampType::LogAppendTime),
-        &sent(claims, &keyed(3)),
+        &encoded(claims, &keyed(3)),
     );
     let error = error.unwrap_err();
     assert_eq!(error_code::validate(&error).code(), 32);
-    let named: Vec<_> = error.record_errors().map(|(index, _)| index).collect();
-    assert_eq!(named, [0, 1, 2]);
+    let reported: Vec<_> = error.record_errors().map(|(index, _)| index).collect();
+    assert_eq!(reported, [0, 1, 2]);
     // On a topic with CreateTime and no timestamp.
     (claims.base_timestamp, claims.max_timestamp) = (-1, -1);
-    assert_eq!(code(&sent(claims, &keyed(3))), 32);
+    assert_eq!(code(&encoded(claims, &keyed(3))), 32);
 }
 
 #[test]
-fn a_compressed_batch_names_a_bounded_number_of_records() {
+fn record_errors_of_a_compressed_batch_are_bounded() {
     let mut claims = header(i32::MAX);
     claims.attributes = 0x09;
     let rules = TopicRules {
         timestamp_type: TimestampType::LogAppendTime,
         ..header_only()
     };
-    let error = check_with(&rules, &sent(claims, GZIPPED)).unwrap_err();
+    let error = check_with(&rules, &encoded(claims, GZIPPED)).unwrap_err();
     assert_eq!(error_code::validate(&error).code(), 32);
     assert_eq!(error.record_errors().count(), 65_536);
 }
@@ -450,17 +450,17 @@ fn compacted_topics_need_keys() {
         let records = (0..)
             .zip(keys)
             .flat_map(|(delta, key)| record(delta, 0, key));
-        sent(header(3), &records.collect::<Vec<u8>>())
+        encoded(header(3), &records.collect::<Vec<u8>>())
     };
     assert!(check_with(&compact, &records([Some(1); 3])).is_ok());
     let error = check_with(&compact, &records([None, Some(1), None])).unwrap_err();
     assert_eq!(error_code::validate(&error).code(), 87);
-    let named: Vec<_> = error.record_errors().collect();
+    let reported: Vec<_> = error.record_errors().collect();
     assert_eq!(
-        named.iter().map(|(index, _)| *index).collect::<Vec<_>>(),
+        reported.iter().map(|(index, _)| *index).collect::<Vec<_>>(),
         [0, 2]
     );
-    assert!(named[0].1.contains("key"));
+    assert!(reported[0].1.contains("key"));
     assert!(check(&records([None; 3])).is_ok());
 }
 
@@ -470,7 +470,7 @@ fn compacted_topics_need_keys_in_compressed_batches_too() {
         compact: true,
         ..TopicRules::default()
     };
-    let packed = |keys: [Option<u8>; 2]| {
+    let compressed = |keys: [Option<u8>; 2]| {
         let records = (0..)
             .zip(keys)
             .flat_map(|(delta, key)| record(delta, 0, key));
@@ -480,18 +480,18 @@ fn compacted_topics_need_keys_in_compressed_batches_too() {
         let mut header = header(2);
         header.attributes = 2;
         // Snappy: the length, and all of it as one literal.
-        sent(header, &[&[len, (len - 1) << 2], &records[..]].concat())
+        encoded(header, &[&[len, (len - 1) << 2], &records[..]].concat())
     };
-    assert!(check_with(&compact, &packed([Some(1); 2])).is_ok());
-    let error = check_with(&compact, &packed([Some(1), None])).unwrap_err();
+    assert!(check_with(&compact, &compressed([Some(1); 2])).is_ok());
+    let error = check_with(&compact, &compressed([Some(1), None])).unwrap_err();
     assert_eq!(error_code::validate(&error).code(), 87);
-    let named: Vec<_> = error.record_errors().map(|(index, _)| index).collect();
-    assert_eq!(named, [1]);
-    assert!(check(&packed([None; 2])).is_ok());
+    let reported: Vec<_> = error.record_errors().map(|(index, _)| index).collect();
+    assert_eq!(reported, [1]);
+    assert!(check(&compressed([None; 2])).is_ok());
 }
 
 #[test]
-fn a_refused_timestamp_outweighs_a_missing_key() {
+fn invalid_timestamp_takes_precedence_over_a_missing_key() {
     let compact = TopicRules {
         compact: true,
         ..TopicRules::default()
@@ -499,14 +499,14 @@ fn a_refused_timestamp_outweighs_a_missing_key() {
     let mut late = header(2);
     late.base_timestamp = NOW + 3_600_000;
     let records = [record(0, 0, None), record(1, 1, Some(1))].concat();
-    let error = check_with(&compact, &sent(late, &records)).unwrap_err();
+    let error = check_with(&compact, &encoded(late, &records)).unwrap_err();
     assert_eq!(error_code::validate(&error).code(), 32);
     assert_eq!(error.record_errors().count(), 2);
 }
 
 #[test]
-fn peek_finds_what_concerns_the_whole_request() {
-    let good = sent(header(1), &keyed(1));
+fn peek_detects_a_corrupt_or_transactional_first_batch() {
+    let good = encoded(header(1), &keyed(1));
     assert_eq!(peek(&good), Peek::Plain);
     assert_eq!(peek(&[]), Peek::Plain);
     assert_eq!(peek(&good[..40]), Peek::Plain);
@@ -524,7 +524,7 @@ fn peek_finds_what_concerns_the_whole_request() {
         header.attributes = 0x10;
         header.producer_id = ProducerId(producer_id);
         header.producer_epoch = ProducerEpoch(producer_epoch);
-        sent(header, &keyed(1))
+        encoded(header, &keyed(1))
     };
     let found = Peek::Transactional {
         producer_id: 9,
@@ -539,8 +539,8 @@ fn peek_finds_what_concerns_the_whole_request() {
 }
 
 #[test]
-fn a_fragment_is_cut_off_without_a_copy() {
-    let good = sent(header(1), &keyed(1));
+fn trailing_bytes_are_dropped_without_a_copy() {
+    let good = encoded(header(1), &keyed(1));
     let longer = Bytes::from([&good[..], &[1, 2, 3]].concat());
     let single = single_batch(Some(&longer), 9).unwrap();
     assert_eq!(single.bytes(), &good);
@@ -551,11 +551,11 @@ proptest! {
     /// Any accepted input is one batch with offsets 0 to n-1, a valid CRC and the correct maximum
     /// timestamp.
     #[test]
-    fn what_is_accepted_reads_back(
+    fn accepted_batch_reads_back_consistently(
         count in 1..6_i8, at: prop::sample::Index, byte: u8, seal: bool, compact: bool,
         append_time: bool,
     ) {
-        let mut bytes = sent(header(i32::from(count)), &keyed(count)).to_vec();
+        let mut bytes = encoded(header(i32::from(count)), &keyed(count)).to_vec();
         let at = at.index(bytes.len());
         bytes[at] = byte;
         if seal {

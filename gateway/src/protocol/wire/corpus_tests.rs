@@ -10,14 +10,14 @@ use store_adapter::control::EndTxnMarker;
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 
 use super::samples::{self, Rng};
-use super::{crowds, schema};
+use super::{dense_arrays, schema};
 use crate::protocol::api::api_table;
 
 fn seeds() -> BTreeMap<String, Vec<u8>> {
     let mut seeds = requests();
     seeds.extend(hostile_requests());
-    let crowds = crowds::crowds().into_iter();
-    seeds.extend(crowds.map(|(name, key, version, body)| {
+    let dense = dense_arrays::dense_requests().into_iter();
+    seeds.extend(dense.map(|(name, key, version, body)| {
         let frame = frame(key, version, &body);
         (format!("request/{name}"), frame)
     }));
@@ -157,7 +157,7 @@ fn batches() -> BTreeMap<&'static str, Vec<u8>> {
 }
 
 #[test]
-fn committed_seeds_are_what_is_generated() {
+fn committed_seeds_match_the_generated_ones() {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/corpus");
     let update = std::env::var_os("UPDATE_CORPUS").is_some();
     for (name, bytes) in seeds() {

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use uuid::Uuid;
 
 use super::segment::Segment;
-use crate::protocol::answer_budget::AnswerRoom;
+use crate::protocol::response_budget::ResponseReservation;
 
 /// A Fetch response before encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -21,7 +21,7 @@ pub struct FetchReply {
     /// Leaders named by `current_leader` (v16+): broker id, host, port.
     pub node_endpoints: Vec<(i32, StrBytes, i32)>,
     /// The response's share of the response memory budget.
-    pub room: AnswerRoom,
+    pub room: ResponseReservation,
 }
 
 /// One topic of the response.

@@ -9,7 +9,7 @@ pub mod codec;
 #[cfg(test)]
 mod corpus_tests;
 #[cfg(test)]
-mod crowds;
+mod dense_arrays;
 pub mod fetch;
 pub mod guard;
 pub mod header;

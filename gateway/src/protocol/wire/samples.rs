@@ -89,7 +89,7 @@ impl Rng {
 }
 
 /// Every supported API key and version.
-pub(super) fn offered() -> Vec<(i16, i16)> {
+pub(super) fn supported_versions() -> Vec<(i16, i16)> {
     api_table()
         .into_iter()
         .flat_map(|row| row.versions.map(move |version| (row.key, version)))

@@ -1,7 +1,7 @@
 //! Segments of an encoded response, which are sent from memory or directly from a file.
 
 use bytes::Bytes;
-use store_adapter::store::Passed;
+use store_adapter::store::FetchedBatch;
 use store_adapter::volume::FileRange;
 
 /// A contiguous part of an encoded response.
@@ -42,11 +42,11 @@ impl From<Bytes> for Segment {
     }
 }
 
-impl From<Passed> for Segment {
-    fn from(passed: Passed) -> Self {
+impl From<FetchedBatch> for Segment {
+    fn from(passed: FetchedBatch) -> Self {
         match passed {
-            Passed::Read(batch) => Self::Bytes(batch.bytes),
-            Passed::File { range, .. } => Self::File(range),
+            FetchedBatch::Read(batch) => Self::Bytes(batch.bytes),
+            FetchedBatch::File { range, .. } => Self::File(range),
         }
     }
 }

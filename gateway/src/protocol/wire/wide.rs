@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use crate::protocol::answer_budget::AnswerRoom;
+use crate::protocol::response_budget::ResponseReservation;
 
 /// A response together with its share of the response memory budget.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -10,14 +10,14 @@ pub struct Wide<T> {
     /// The response.
     pub body: T,
     /// The share, held until the response is written.
-    pub room: AnswerRoom,
+    pub room: ResponseReservation,
 }
 
 impl<T> From<T> for Wide<T> {
     fn from(body: T) -> Self {
         Self {
             body,
-            room: AnswerRoom::default(),
+            room: ResponseReservation::default(),
         }
     }
 }

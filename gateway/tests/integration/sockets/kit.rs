@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use gateway::answer_budget::AnswerBudget;
 use gateway::api::{ApiRequest, ApiResponse, ApiService, RequestContext, Staged};
 use gateway::connection::{Senders, Shared};
 use gateway::features::Features;
 use gateway::handlers::api_versions;
 use gateway::metrics::{Metrics, Sources};
 use gateway::request_budget::ByteBudget;
+use gateway::response_budget::ResponseBudget;
 use gateway::server::{Limits, Listener, Server};
 use gateway::stack;
 use parking_lot::Mutex;
@@ -40,7 +40,7 @@ impl ApiService for Double {
         request: ApiRequest,
     ) -> BoxFuture<'static, Staged<ApiResponse>> {
         if let ApiRequest::ApiVersions(request) = &request {
-            let response = api_versions::answer(&ctx, request, &Features::default());
+            let response = api_versions::build_response(&ctx, request, &Features::default());
             let software = ctx.connection.software.get();
             *self.software.lock() = software.map(|(name, version)| format!("{name} {version}"));
             let response = ApiResponse::ApiVersions(Box::new(response));
@@ -106,7 +106,7 @@ impl Kit {
             clock: Arc::clone(&env.clock),
             metrics,
             budget: budget.clone(),
-            answers: AnswerBudget::new(1 << 20),
+            answers: ResponseBudget::new(1 << 20),
             senders: Senders::new(&*env.runtime),
             log_limit: Arc::default(),
             frame_max: 104_857_600,

@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::queue::{Reply, answer};
+use super::queue::{Reply, respond};
 use crate::store::{Rewrite, Rewritten, StoreError};
 
 /// Maximum number of queued requests per shard. Further ones are rejected.
@@ -11,25 +11,25 @@ const WAITING_MAX: usize = 1024;
 
 /// A queued compaction request and the channel for its result.
 #[derive(Debug)]
-pub(crate) struct Asked {
+pub(crate) struct CompactionRequest {
     pub(super) rewrite: Rewrite,
     pub(super) reply: Reply<Rewritten>,
 }
 
 /// The error for a request to a closed shard.
-pub(super) fn closed() -> StoreError {
+pub(super) fn closed_error() -> StoreError {
     StoreError::Offline("the shard is closed".to_owned())
 }
 
 /// One shard's queue of compaction requests.
 #[derive(Debug, Default)]
-pub(crate) struct Rewrites {
+pub(crate) struct CompactionQueue {
     /// `None` once the queue is closed.
-    waiting: Mutex<Option<Vec<Asked>>>,
+    waiting: Mutex<Option<Vec<CompactionRequest>>>,
     pushed: Notify,
 }
 
-impl Rewrites {
+impl CompactionQueue {
     /// Creates an open, empty queue. The `Default` value is a closed one.
     pub(crate) fn new() -> Self {
         Self {
@@ -40,19 +40,19 @@ impl Rewrites {
 
     /// Queues a request, or rejects it immediately if the queue is full or closed.
     pub(crate) fn push(&self, rewrite: Rewrite, reply: Reply<Rewritten>) {
-        let refused = match &mut *self.waiting.lock() {
-            None => Some((reply, closed())),
+        let rejected = match &mut *self.waiting.lock() {
+            None => Some((reply, closed_error())),
             Some(waiting) if waiting.len() >= WAITING_MAX => {
                 let full = "too many logs are waiting for compaction".to_owned();
                 Some((reply, StoreError::Unavailable(full)))
             }
             Some(waiting) => {
-                waiting.push(Asked { rewrite, reply });
+                waiting.push(CompactionRequest { rewrite, reply });
                 None
             }
         };
-        match refused {
-            Some((reply, error)) => answer(reply, Err(error)),
+        match rejected {
+            Some((reply, error)) => respond(reply, Err(error)),
             None => self.pushed.notify_one(),
         }
     }
@@ -63,7 +63,7 @@ impl Rewrites {
     }
 
     /// Removes and returns all queued requests.
-    pub(super) fn take(&self) -> Vec<Asked> {
+    pub(super) fn take(&self) -> Vec<CompactionRequest> {
         self.waiting
             .lock()
             .as_mut()
@@ -72,16 +72,16 @@ impl Rewrites {
     }
 
     /// Rejects all queued requests, so that the caller can move on to other shards.
-    pub(super) fn refuse(&self, why: &str) {
-        for asked in self.take() {
-            answer(asked.reply, Err(StoreError::Unavailable(why.to_owned())));
+    pub(super) fn reject_queued(&self, why: &str) {
+        for request in self.take() {
+            respond(request.reply, Err(StoreError::Unavailable(why.to_owned())));
         }
     }
 
     /// Rejects all queued and future requests.
     pub(super) fn close(&self) {
-        for asked in self.waiting.lock().take().unwrap_or_default() {
-            answer(asked.reply, Err(closed()));
+        for request in self.waiting.lock().take().unwrap_or_default() {
+            respond(request.reply, Err(closed_error()));
         }
     }
 }

@@ -5,7 +5,7 @@
 use super::file::FileId;
 use super::files::path;
 use super::index::Hint;
-use super::read::Read;
+use super::read::FileScan;
 use super::sources::Source;
 use crate::store::StoreError;
 
@@ -18,7 +18,7 @@ pub(crate) struct Base {
     /// The local index's checkpoint for that file.
     hint: Option<Hint>,
     /// Whether the hint replaces the file's own checkpoint, which is corrupt.
-    mends: bool,
+    replaces_checkpoint: bool,
 }
 
 impl Base {
@@ -28,25 +28,25 @@ impl Base {
     pub(crate) fn hint(&self, source: &Source) -> Option<&Hint> {
         let unsynced = source.header.is_some_and(|header| header.unsynced);
         let hint = self.hint.as_ref().filter(|hint| hint.file == source.id);
-        hint.filter(|_| self.mends || !unsynced)
+        hint.filter(|_| self.replaces_checkpoint || !unsynced)
     }
 
     /// Records corruption of `source` that the hint reveals: an invalid checkpoint, or truncation
     /// before the end of a durable group commit, which would otherwise look like a torn tail.
-    pub(crate) fn judge(&self, source: &Source, read: &mut Read) {
-        if self.mends && self.file == Some(source.id) {
-            read.found_damaged("invalid checkpoint");
+    pub(crate) fn detect_corruption(&self, source: &Source, scan: &mut FileScan) {
+        if self.replaces_checkpoint && self.file == Some(source.id) {
+            scan.mark_corrupt("invalid checkpoint");
         }
         if self
             .hint(source)
-            .is_some_and(|hint| hint.anchor.end > read.data_end)
+            .is_some_and(|hint| hint.anchor.end > scan.data_end)
         {
-            read.found_damaged("the file is truncated and acknowledged batches are lost");
+            scan.mark_corrupt("the file is truncated and acknowledged batches are lost");
         }
     }
 
     /// Whether the base file has a later owner epoch than `source`.
-    pub(crate) fn outdates(&self, source: &Source) -> bool {
+    pub(crate) fn supersedes(&self, source: &Source) -> bool {
         self.file.is_some_and(|base| source.id.epoch < base.epoch)
     }
 
@@ -58,34 +58,38 @@ impl Base {
 
 /// Chooses the base file. `hint` is the local index's checkpoint, which may be for any file.
 pub(crate) async fn find(sources: &[Source], hint: Option<Hint>) -> Result<Base, StoreError> {
-    let whole = newest_checkpoint(sources).await?;
+    let intact = newest_checkpoint(sources).await?;
     let hinted = hint
         .as_ref()
         .and_then(|hint| sources.iter().find(|source| source.id == hint.file));
     let (Some(hint), Some(source)) = (hint, hinted) else {
         return Ok(Base {
-            file: whole,
+            file: intact,
             hint: None,
-            mends: false,
+            replaces_checkpoint: false,
         });
     };
-    let later = whole.is_none_or(|whole| hint.file > whole);
-    let mends = later && holds(source, &hint).await?;
+    let later = intact.is_none_or(|intact| hint.file > intact);
+    let replaces_checkpoint = later && contains_hint(source, &hint).await?;
     // The hint's log creation LSNs follow the original header; a reconstructed one has other LSNs.
-    let fits = mends || Some(hint.file) == whole && !source.is_mended();
+    let usable = replaces_checkpoint || Some(hint.file) == intact && !source.is_rebuilt();
     Ok(Base {
-        file: if mends { Some(hint.file) } else { whole },
-        hint: fits.then_some(hint),
-        mends,
+        file: if replaces_checkpoint {
+            Some(hint.file)
+        } else {
+            intact
+        },
+        hint: usable.then_some(hint),
+        replaces_checkpoint,
     })
 }
 
 /// Whether `source`, which has no intact checkpoint, contains the group commit of `hint`.
-async fn holds(source: &Source, hint: &Hint) -> Result<bool, StoreError> {
+async fn contains_hint(source: &Source, hint: &Hint) -> Result<bool, StoreError> {
     if source.header.is_none() || source.is_rewritten() {
         return Ok(false);
     }
-    match source.holds(hint.anchor).await {
+    match source.contains(hint.anchor).await {
         Err(_) if source.has_vanished().await => Ok(false),
         holds => holds,
     }
@@ -106,22 +110,23 @@ async fn newest_checkpoint(sources: &[Source]) -> Result<Option<FileId>, StoreEr
 
 /// Rejects the shard if the replay would include a rewritten file, which no longer records trims
 /// and deletions. A file is rewritten only after a later file has a durable checkpoint, so that
-/// checkpoint must be corrupt. The error names `witness`, the file in `newest.json`, if possible.
-pub(crate) fn refuse_rewritten(
+/// checkpoint must be corrupt. The error names `newest`, the file in `newest.json`, if possible.
+pub(crate) fn reject_rewritten(
     sources: &[Source],
     base: &Base,
-    witness: Option<FileId>,
+    newest: Option<FileId>,
 ) -> Result<(), StoreError> {
-    let mut behind = sources
+    let mut after_base = sources
         .iter()
         .filter(|source| base.file.is_none_or(|base| source.id > base));
-    let Some(rewritten) = behind.find(|source| source.is_rewritten()) else {
+    let Some(rewritten) = after_base.find(|source| source.is_rewritten()) else {
         return Ok(());
     };
-    let mut begun = behind.filter(|source| source.header.is_some() && !source.is_rewritten());
-    let first = begun.clone().next();
-    let damaged = begun.find(|source| Some(source.id) == witness).or(first);
-    let (id, why) = match damaged {
+    let mut appended =
+        after_base.filter(|source| source.header.is_some() && !source.is_rewritten());
+    let first = appended.clone().next();
+    let corrupt = appended.find(|source| Some(source.id) == newest).or(first);
+    let (id, why) = match corrupt {
         Some(source) => (
             source.id,
             "the checkpoint at the start of this journal file is corrupt, and the earlier files \

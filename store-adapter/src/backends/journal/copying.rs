@@ -6,13 +6,13 @@ use super::extents::{Extent, FileIndex};
 use super::file::{FILE_HEADER_LEN, FileHeader, FileId, Seed};
 use super::files::{Files, path, read_footer};
 use super::frame::{self, BATCH_PREFIX_LEN, Check, FRAME_HEADER_LEN, Frame, Kind, NO_LOG};
-use super::payload::Round;
+use super::payload::CommitPayload;
 use crate::ids::LogId;
 use crate::volume::VolumeError;
 
 /// One log's live extents in one file. `start` is the log start offset.
 #[derive(Debug)]
-pub(super) struct Needed {
+pub(super) struct LiveExtents {
     pub(super) log: LogId,
     pub(super) file: FileId,
     pub(super) start: i64,
@@ -20,8 +20,8 @@ pub(super) struct Needed {
 }
 
 /// Total size of the live extents in bytes.
-pub(super) fn bytes_of(needed: &[Needed]) -> u64 {
-    let extents = needed.iter().flat_map(|one| &one.extents);
+pub(super) fn total_bytes(live: &[LiveExtents]) -> u64 {
+    let extents = live.iter().flat_map(|one| &one.extents);
     extents.map(|extent| u64::from(extent.bytes)).sum()
 }
 
@@ -40,20 +40,20 @@ pub(super) async fn data_len(files: &Files, id: FileId) -> Result<u64, VolumeErr
 }
 
 /// A sink that receives each log's frames in offset order.
-pub(super) trait Taker {
+pub(super) trait FrameSink {
     /// Receives one frame; `batch` is its payload.
-    fn take(&mut self, frame: &Frame, batch: &Bytes);
+    fn accept(&mut self, frame: &Frame, batch: &Bytes);
 }
 
-/// Verifies an extent's live frames and passes them to `taker`. Returns `None` if the extent is
+/// Verifies an extent's live frames and passes them to `sink`. Returns `None` if the extent is
 /// corrupt or does not match the index.
-pub(super) fn each_needed(
+pub(super) fn copy_live_frames(
     bytes: &Bytes,
     extent: &Extent,
-    needed: &Needed,
-    taker: &mut dyn Taker,
+    live: &LiveExtents,
+    sink: &mut dyn FrameSink,
 ) -> Option<()> {
-    let seed = needed.file.seed();
+    let seed = live.file.seed();
     let mut at = 0;
     let mut next = None;
     while at < bytes.len() {
@@ -63,7 +63,7 @@ pub(super) fn each_needed(
         if len > rest.len() {
             return None;
         }
-        if frame.kind == Kind::Append && frame.log == needed.log {
+        if frame.kind == Kind::Append && frame.log == live.log {
             if next.is_some_and(|next| next != frame.base) {
                 return None;
             }
@@ -71,12 +71,12 @@ pub(super) fn each_needed(
                 return None;
             }
             next = Some(frame.last().saturating_add(1));
-            if frame.last() >= needed.start {
+            if frame.last() >= live.start {
                 let position = extent.position.saturating_add(at as u64);
                 if !matches!(frame::check(seed, position, rest), Check::Good(..)) {
                     return None;
                 }
-                taker.take(&frame, &bytes.slice(at + FRAME_HEADER_LEN..at + len));
+                sink.accept(&frame, &bytes.slice(at + FRAME_HEADER_LEN..at + len));
             }
         }
         at += len;
@@ -86,30 +86,30 @@ pub(super) fn each_needed(
 
 /// Encodes a rewritten file, one group commit at a time.
 #[derive(Debug)]
-pub(super) struct Output {
+pub(super) struct FileEncoder {
     seed: Seed,
-    /// File position of the buffer `round`.
+    /// File position of the buffer `buffer`.
     pub(super) position: u64,
-    pub(super) round: BytesMut,
-    /// Bytes of file header at the start of `round`; zero after the first group commit.
+    pub(super) buffer: BytesMut,
+    /// Bytes of file header at the start of `buffer`; zero after the first group commit.
     head: usize,
     crc: u32,
     frames: u32,
     pub(super) index: FileIndex,
 }
 
-impl Taker for Output {
-    fn take(&mut self, frame: &Frame, batch: &Bytes) {
+impl FrameSink for FileEncoder {
+    fn accept(&mut self, frame: &Frame, batch: &Bytes) {
         self.append(frame, batch);
     }
 }
 
-impl Output {
+impl FileEncoder {
     pub(super) fn new(header: FileHeader) -> Self {
         Self {
             seed: header.id.seed(),
             position: 0,
-            round: BytesMut::from(&header.encode()[..]),
+            buffer: BytesMut::from(&header.encode()[..]),
             head: FILE_HEADER_LEN,
             crc: 0,
             frames: 0,
@@ -118,20 +118,20 @@ impl Output {
     }
 
     pub(super) fn append(&mut self, frame: &Frame, batch: &[u8]) {
-        let position = self.position + self.round.len() as u64;
+        let position = self.position + self.buffer.len() as u64;
         let prefix = &batch[..BATCH_PREFIX_LEN.min(batch.len())];
-        let crc = frame.encode(self.seed, position, prefix, &mut self.round);
-        self.round.put_slice(batch);
+        let crc = frame.encode(self.seed, position, prefix, &mut self.buffer);
+        self.buffer.put_slice(batch);
         self.crc = crc32c::crc32c_append(self.crc, &crc.to_be_bytes());
         self.frames += 1;
         self.index.add(frame, position);
     }
 
     /// Ends the group commit, and returns its file position and bytes.
-    pub(super) fn close(&mut self) -> (u64, Bytes) {
+    pub(super) fn end_commit(&mut self) -> (u64, Bytes) {
         let start = self.position;
         if self.frames > 0 {
-            let payload = Round {
+            let payload = CommitPayload {
                 crc: self.crc,
                 ends: Vec::new(),
             };
@@ -142,11 +142,11 @@ impl Output {
                 last_delta: self.frames,
                 ..Frame::new(Kind::Commit, NO_LOG)
             };
-            let position = start + self.round.len() as u64;
-            commit.encode(self.seed, position, &payload, &mut self.round);
-            self.round.put_slice(&payload);
+            let position = start + self.buffer.len() as u64;
+            commit.encode(self.seed, position, &payload, &mut self.buffer);
+            self.buffer.put_slice(&payload);
         }
-        let bytes = self.round.split().freeze();
+        let bytes = self.buffer.split().freeze();
         self.position += bytes.len() as u64;
         (self.head, self.crc, self.frames) = (0, 0, 0);
         (start, bytes)

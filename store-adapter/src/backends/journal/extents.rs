@@ -24,7 +24,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::file::FileId;
 use super::frame::{FRAME_HEADER_BYTES, Frame, Kind};
 use super::payload::{get_log, put_log};
-use super::scan::FoundRound;
+use super::scan::ScannedCommit;
 use super::segments::Segments;
 use crate::ids::LogId;
 use crate::store::{Piece, Size};
@@ -84,7 +84,7 @@ impl Extent {
 
     /// Extends `part` to cover this extent, if the extent starts inside it or at most `gap` bytes
     /// after it. Returns the number of bytes added.
-    pub(crate) fn widen(&self, part: &mut Range<u64>, gap: u64) -> Option<u64> {
+    pub(crate) fn extend_range(&self, part: &mut Range<u64>, gap: u64) -> Option<u64> {
         let near = (part.start..=part.end.saturating_add(gap)).contains(&self.position);
         let more = near.then(|| self.end().saturating_sub(part.end))?;
         part.end += more;
@@ -139,8 +139,8 @@ impl FileIndex {
     }
 
     /// Indexes a group commit. A delete frame drops the earlier extents of its log.
-    pub(crate) fn add_round(&mut self, round: &FoundRound) {
-        for found in &round.frames {
+    pub(crate) fn add_commit(&mut self, commit: &ScannedCommit) {
+        for found in &commit.frames {
             match found.frame.kind {
                 Kind::Append => self.add(&found.frame, found.position),
                 Kind::Delete => drop(self.logs.remove(&found.frame.log)),
@@ -280,7 +280,7 @@ pub(crate) struct LogIndex {
 
 /// The file in which a search by offset or timestamp continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     /// In a closed file.
     Sealed(Segment),
     /// In the active file, with the extents from the matching one on.
@@ -290,25 +290,25 @@ pub(crate) enum Place {
 impl LogIndex {
     /// Locates the batch that contains `offset`, or else the next one. Copies at most `max`
     /// extents.
-    pub(crate) fn locate(&self, offset: i64, max: usize) -> Option<Place> {
+    pub(crate) fn locate(&self, offset: i64, max: usize) -> Option<Location> {
         if let Some(segment) = self.sealed.at_offset(offset).next() {
-            return Some(Place::Sealed(segment));
+            return Some(Location::Sealed(segment));
         }
         let extents = from_offset(&self.active, offset);
-        let taken = &extents[..extents.len().min(max)];
-        let file = self.active_file.filter(|_| !taken.is_empty())?;
-        Some(Place::Active(file, taken.to_vec()))
+        let limited = &extents[..extents.len().min(max)];
+        let file = self.active_file.filter(|_| !limited.is_empty())?;
+        Some(Location::Active(file, limited.to_vec()))
     }
 
     /// The first place at or after `offset` that may hold a timestamp of at least `time`.
-    pub(crate) fn locate_time(&self, offset: i64, time: i64) -> Option<Place> {
+    pub(crate) fn locate_time(&self, offset: i64, time: i64) -> Option<Location> {
         let mut sealed = self.sealed.at_offset(offset);
         if let Some(segment) = sealed.find(|s| s.max_timestamp >= time) {
-            return Some(Place::Sealed(segment));
+            return Some(Location::Sealed(segment));
         }
         let extents = from_offset(&self.active, offset);
         let found = extents.iter().find(|e| e.max_timestamp >= time)?;
-        Some(Place::Active(self.active_file?, vec![*found]))
+        Some(Location::Active(self.active_file?, vec![*found]))
     }
 
     /// Indexes an append frame of the active file `file`.
@@ -350,15 +350,16 @@ impl LogIndex {
     }
 
     /// Records that the consecutive `files` were merged into the first, by replacing their segments
-    /// with `now`. Does nothing unless the last of those segments ends at the same offset as `now`.
-    pub(crate) fn join(&mut self, files: &[FileId], now: Segment) {
+    /// with `merged`. Does nothing unless the last of those segments ends at the same offset as
+    /// `merged`.
+    pub(crate) fn merge(&mut self, files: &[FileId], merged: Segment) {
         let at = |segment: &Segment| files.contains(&segment.file);
         self.sealed.edit(|sealed| {
             let last = sealed.iter().rev().find(|segment| at(segment));
-            if last.is_some_and(|last| last.last == now.last) {
+            if last.is_some_and(|last| last.last == merged.last) {
                 let first = sealed.iter().position(at).unwrap_or(0);
                 sealed.retain(|segment| !at(segment));
-                sealed.insert(first, now);
+                sealed.insert(first, merged);
             }
         });
     }
@@ -397,7 +398,7 @@ impl LogIndex {
 
     /// Drops segments whose batches an earlier file also holds. This happens if the process stopped
     /// after merging files and before deleting the originals.
-    pub(crate) fn forget_joined(&mut self) {
+    pub(crate) fn drop_merged(&mut self) {
         let mut end = None;
         let is_new = |segment: &Segment| {
             let more = end.is_none_or(|end| segment.last > end);
@@ -445,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn extents_merge_only_what_follows_within_64_kib() {
+    fn only_consecutive_extents_within_64_kib_are_merged() {
         let mut extents = Vec::new();
         push(&mut extents, extent(64, 1000, 0, 9));
         push(&mut extents, extent(2000, 1000, 10, 19));
@@ -471,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn a_footer_of_the_older_form_is_read() {
+    fn old_footer_format_is_decoded() {
         let log = LogId {
             topic: Uuid::from_u128(7),
             partition: 3,
@@ -493,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_behind_a_start_are_a_part_of_the_segment() {
+    fn size_excludes_a_partly_trimmed_segment() {
         let mut index = LogIndex {
             active: vec![extent(64, 10, 10, 19)],
             active_file: None,
@@ -523,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn a_footer_round_trips_and_garbage_is_refused() {
+    fn footer_round_trips_and_invalid_bytes_are_rejected() {
         let mut index = FileIndex::default();
         let log = |partition| LogId {
             topic: Uuid::from_u128(7),
@@ -547,7 +548,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lay_in_several_files_lies_in_the_first() {
+    fn merge_replaces_segments_with_one_in_the_first_file() {
         let segment = |seq, base, last| Segment {
             file: FileId { seq, ..file() },
             ..Segment::of(file(), &[extent(64, 10, base, last)]).unwrap()
@@ -565,25 +566,25 @@ mod tests {
             segment(3, 10, 14),
             segment(4, 15, 19),
         ];
-        let joined = segment(1, 5, 14);
+        let merged = segment(1, 5, 14);
         let mut found = index(&all);
-        found.join(&files, joined);
-        assert_eq!(sealed(&found), [all[0], joined, all[3]]);
+        found.merge(&files, merged);
+        assert_eq!(sealed(&found), [all[0], merged, all[3]]);
         // The log has no segment in the first file, or in any of them.
         let mut found = index(&all[2..]);
-        found.join(&files, segment(1, 10, 14));
+        found.merge(&files, segment(1, 10, 14));
         assert_eq!(sealed(&found), [segment(1, 10, 14), all[3]]);
         let mut found = index(&all[3..]);
-        found.join(&files, joined);
+        found.merge(&files, merged);
         assert_eq!(sealed(&found), [all[3]]);
         // The files hold more batches than were merged.
         let mut found = index(&all);
-        found.join(&files, segment(1, 5, 13));
+        found.merge(&files, segment(1, 5, 13));
         assert_eq!(sealed(&found), all);
         // The process stopped before it deleted the merged files.
-        let mut found = index(&[all[0], joined, all[2], all[3]]);
-        found.forget_joined();
-        assert_eq!(sealed(&found), [all[0], joined, all[3]]);
+        let mut found = index(&[all[0], merged, all[2], all[3]]);
+        found.drop_merged();
+        assert_eq!(sealed(&found), [all[0], merged, all[3]]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::file::FileId;
 use super::files::{Files, path};
 use crate::ids::ShardId;
-use crate::runtime::{Clock, Told};
+use crate::runtime::{Clock, LogLimiter};
 use crate::store::StoreError;
 use crate::volume::VolumeError;
 use crate::volume::owned::Claim;
@@ -19,25 +19,25 @@ const FILES_MAX: usize = 1000;
 
 /// State for classifying and logging failed reads.
 #[derive(Debug)]
-pub(crate) struct Failing {
+pub(crate) struct ReadFailures {
     clock: Arc<dyn Clock>,
     /// The latest ownership claim on each shard that was opened.
     claims: Mutex<BTreeMap<ShardId, Arc<Claim>>>,
-    told: Mutex<BTreeMap<FileId, Told>>,
+    log_limiters: Mutex<BTreeMap<FileId, LogLimiter>>,
 }
 
-impl Failing {
+impl ReadFailures {
     /// Creates the state with no claims or failures.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
             claims: Mutex::default(),
-            told: Mutex::default(),
+            log_limiters: Mutex::default(),
         }
     }
 
     /// Records the claim under which a shard was opened.
-    pub(crate) fn claimed(&self, shard: ShardId, claim: Arc<Claim>) {
+    pub(crate) fn set_claim(&self, shard: ShardId, claim: Arc<Claim>) {
         self.claims.lock().insert(shard, claim);
     }
 
@@ -51,12 +51,15 @@ impl Failing {
     }
 
     /// Whether to log a failed read of `file` now. Each file is logged at most once a minute.
-    fn is_due(&self, file: FileId) -> bool {
-        let mut told = self.told.lock();
-        if told.len() >= FILES_MAX {
-            told.clear();
+    fn should_log(&self, file: FileId) -> bool {
+        let mut limiters = self.log_limiters.lock();
+        if limiters.len() >= FILES_MAX {
+            limiters.clear();
         }
-        told.entry(file).or_default().is_due(self.clock.monotonic())
+        limiters
+            .entry(file)
+            .or_default()
+            .is_due(self.clock.monotonic())
     }
 }
 
@@ -66,22 +69,22 @@ impl Failing {
 pub(crate) async fn read_error(files: &Files, file: FileId, error: &VolumeError) -> StoreError {
     let unavailable = StoreError::Unavailable(error.to_string());
     files.drop_handle(file);
-    let Some(failing) = &files.failing else {
+    let Some(failures) = &files.failures else {
         return unavailable;
     };
     let missing = error.is_not_found();
-    if missing && !(files.has(file) && failing.owns(file.shard).await) {
+    if missing && !(files.has(file) && failures.owns(file.shard).await) {
         return unavailable;
     }
     let counters = files.counters();
     counters.failed_reads.fetch_add(1, Ordering::Relaxed);
-    if failing.is_due(file) {
+    if failures.should_log(file) {
         tracing::error!(path = %path(file), %error, "failed to read a journal file");
     }
     if !missing {
         return unavailable;
     }
-    files.damaged(file);
+    files.mark_corrupt(file);
     StoreError::Corrupt {
         path: path(file).to_string(),
         why: "this journal file is missing".to_owned(),

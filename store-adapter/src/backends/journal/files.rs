@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 
 use super::JournalCounters;
 use super::extents::{FileIndex, TRAILER_LEN, footer_position};
-use super::failing::Failing;
+use super::failing::ReadFailures;
 use super::file::FileId;
 use super::frame::{self, Check, FRAME_HEADER_LEN, Frame, Kind};
-use super::index::{IndexStore, kept_index};
-use super::opened::{Mark, Opened};
+use super::index::{IndexStore, stored_index};
+use super::opened::{Mark, OpenFile};
 use super::scan::{Scanner, Step};
 use crate::ids::ShardId;
 use crate::volume::{Volume, VolumeError, VolumeFile, VolumePath};
@@ -46,7 +46,7 @@ pub(crate) fn path(id: FileId) -> VolumePath {
 
 /// Metadata of a closed file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Closed {
+pub(crate) struct ClosedFile {
     /// The end of its data, or of its footer if it has one. Bytes past it are never read.
     pub(crate) len: u64,
     /// Whether it ends with a footer.
@@ -58,79 +58,79 @@ pub(crate) type Version = (FileId, u32);
 
 /// Whether a rewritten copy is about to replace a file (a *swap*).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Swap {
     /// No replacement is in progress.
-    Settled,
+    Idle,
     /// A replacement is in progress.
-    Taken,
+    Active,
     /// A replacement is in progress, and the file must be deleted afterwards.
-    Doomed,
+    ThenDelete,
 }
 
 /// The registry entry of a closed file.
 #[derive(Debug)]
-struct Known {
-    closed: Closed,
+struct FileEntry {
+    closed: ClosedFile,
     /// Number of times it was rewritten.
     version: u32,
     /// A handle of the registered version, pinned during a replacement.
-    held: Option<Arc<Opened>>,
+    pinned: Option<Arc<OpenFile>>,
     /// Whether a replacement had an unknown outcome. The handle then stays pinned until a later
     /// replacement succeeds.
-    unsure: bool,
+    in_doubt: bool,
     /// Whether its bytes were already counted as reclaimed.
     counted: bool,
-    place: Place,
+    swap: Swap,
 }
 
-impl Known {
+impl FileEntry {
     /// Ends a replacement. Returns whether the file must now be deleted.
-    fn settle(&mut self) -> bool {
-        std::mem::replace(&mut self.place, Place::Settled) == Place::Doomed
+    fn end_swap(&mut self) -> bool {
+        std::mem::replace(&mut self.swap, Swap::Idle) == Swap::ThenDelete
     }
 }
 
 /// An LRU cache. The caller enforces the size limit.
 #[derive(Debug)]
-struct Recent<T> {
+struct Lru<T> {
     clock: u64,
-    held: BTreeMap<Version, (u64, T)>,
+    items: BTreeMap<Version, (u64, T)>,
 }
 
-impl<T: Clone> Recent<T> {
+impl<T: Clone> Lru<T> {
     fn new() -> Self {
         Self {
             clock: 0,
-            held: BTreeMap::new(),
+            items: BTreeMap::new(),
         }
     }
 
     fn get(&mut self, id: Version) -> Option<T> {
         self.clock += 1;
-        let (used, value) = self.held.get_mut(&id)?;
+        let (used, value) = self.items.get_mut(&id)?;
         *used = self.clock;
         Some(value.clone())
     }
 
     fn put(&mut self, id: Version, value: T) {
         self.clock += 1;
-        self.held.insert(id, (self.clock, value));
+        self.items.insert(id, (self.clock, value));
     }
 
     /// Evicts the least recently used entry other than `keep`. Returns false if there is none.
-    fn forget_one(&mut self, keep: Version) -> bool {
+    fn evict_one(&mut self, keep: Version) -> bool {
         let oldest = self
-            .held
+            .items
             .iter()
             .filter(|(id, _)| **id != keep)
             .min_by_key(|(_, (used, _))| *used)
             .map(|(id, _)| *id);
-        oldest.is_some_and(|id| self.held.remove(&id).is_some())
+        oldest.is_some_and(|id| self.items.remove(&id).is_some())
     }
 
     /// Evicts every version of a file.
     fn remove(&mut self, id: FileId) {
-        self.held.retain(|(held, _), _| *held != id);
+        self.items.retain(|(held, _), _| *held != id);
     }
 }
 
@@ -140,11 +140,11 @@ pub(crate) struct Files {
     volume: Arc<dyn Volume>,
     index: Arc<dyn IndexStore>,
     counters: Arc<JournalCounters>,
-    closed: Mutex<BTreeMap<FileId, Known>>,
-    open: Mutex<Recent<Arc<Opened>>>,
-    indexes: Mutex<Recent<Arc<FileIndex>>>,
+    closed: Mutex<BTreeMap<FileId, FileEntry>>,
+    open: Mutex<Lru<Arc<OpenFile>>>,
+    indexes: Mutex<Lru<Arc<FileIndex>>>,
     /// State for logging failed reads. `None` if the caller reports them itself.
-    pub(crate) failing: Option<Failing>,
+    pub(crate) failures: Option<ReadFailures>,
 }
 
 impl Files {
@@ -159,9 +159,9 @@ impl Files {
             index,
             counters,
             closed: Mutex::default(),
-            open: Mutex::new(Recent::new()),
-            indexes: Mutex::new(Recent::new()),
-            failing: None,
+            open: Mutex::new(Lru::new()),
+            indexes: Mutex::new(Lru::new()),
+            failures: None,
         }
     }
 
@@ -171,8 +171,8 @@ impl Files {
     }
 
     /// Records that a file is corrupt. Returns whether it was newly recorded.
-    pub(crate) fn damaged(&self, id: FileId) -> bool {
-        self.counters.damaged(&path(id).to_string())
+    pub(crate) fn mark_corrupt(&self, id: FileId) -> bool {
+        self.counters.mark_corrupt(&path(id).to_string())
     }
 
     /// The store's metrics.
@@ -186,61 +186,61 @@ impl Files {
     }
 
     /// Registers a closed file, and caches its index if given.
-    pub(crate) fn add(&self, id: FileId, closed: Closed, index: Option<FileIndex>) {
-        let known = Known {
+    pub(crate) fn add(&self, id: FileId, closed: ClosedFile, index: Option<FileIndex>) {
+        let entry = FileEntry {
             closed,
             version: 0,
-            held: None,
-            unsure: false,
+            pinned: None,
+            in_doubt: false,
             counted: false,
-            place: Place::Settled,
+            swap: Swap::Idle,
         };
-        self.closed.lock().insert(id, known);
+        self.closed.lock().insert(id, entry);
         if let Some(index) = index {
-            self.keep_index((id, 0), Arc::new(index));
+            self.cache_index((id, 0), Arc::new(index));
         }
     }
 
     /// Whether a replacement of the file had an unknown outcome. Readers then use the pinned
     /// handle, so a batch that they cannot find is really missing and has not just moved.
-    pub(crate) fn is_unsure(&self, id: FileId) -> bool {
+    pub(crate) fn is_in_doubt(&self, id: FileId) -> bool {
         let closed = self.closed.lock();
-        closed.get(&id).is_some_and(|known| known.unsure)
+        closed.get(&id).is_some_and(|entry| entry.in_doubt)
     }
 
     /// The version of a file that readers use, and whether its handle is pinned for a replacement.
     pub(crate) fn version(&self, id: FileId) -> (u32, bool) {
         let closed = self.closed.lock();
-        let known = closed.get(&id);
-        known.map_or((0, false), |known| (known.version, known.held.is_some()))
+        let entry = closed.get(&id);
+        entry.map_or((0, false), |entry| (entry.version, entry.pinned.is_some()))
     }
 
     /// The closed files of a shard with their metadata, in journal order.
-    pub(crate) fn closed(&self, shard: ShardId) -> Vec<(FileId, Closed)> {
+    pub(crate) fn closed(&self, shard: ShardId) -> Vec<(FileId, ClosedFile)> {
         let closed = self.closed.lock();
         let of_shard = closed.iter().filter(|(id, _)| id.shard == shard);
-        of_shard.map(|(id, known)| (*id, known.closed)).collect()
+        of_shard.map(|(id, entry)| (*id, entry.closed)).collect()
     }
 
     /// The metadata of a closed file.
-    pub(crate) fn closed_file(&self, id: FileId) -> Option<Closed> {
-        self.closed.lock().get(&id).map(|known| known.closed)
+    pub(crate) fn closed_file(&self, id: FileId) -> Option<ClosedFile> {
+        self.closed.lock().get(&id).map(|entry| entry.closed)
     }
 
     /// Length of a closed file in bytes, or 0 if it is not registered.
     pub(crate) fn closed_len(&self, id: FileId) -> u64 {
         let closed = self.closed.lock();
-        closed.get(&id).map_or(0, |known| known.closed.len)
+        closed.get(&id).map_or(0, |entry| entry.closed.len)
     }
 
     /// Pins a handle of the current version for readers, before a rewritten copy replaces the file.
-    /// Until [`Files::swapped`], [`Files::unsure`] or [`Files::kept`] ends the replacement, any
-    /// deletion of the file is deferred to the caller.
-    pub(crate) async fn hold(&self, id: FileId) -> Result<(), VolumeError> {
+    /// Until [`Files::swap_done`], [`Files::unsure`] or [`Files::swap_failed`] ends the
+    /// replacement, any deletion of the file is deferred to the caller.
+    pub(crate) async fn begin_swap(&self, id: FileId) -> Result<(), VolumeError> {
         let opened = self.opened(id).await?;
-        if let Some(known) = self.closed.lock().get_mut(&id) {
-            known.held = Some(opened);
-            known.place = Place::Taken;
+        if let Some(entry) = self.closed.lock().get_mut(&id) {
+            entry.pinned = Some(opened);
+            entry.swap = Swap::Active;
             return Ok(());
         }
         let path = path(id).to_string();
@@ -248,62 +248,62 @@ impl Files {
     }
 
     /// Ends a successful replacement. Returns whether the file must now be deleted.
-    pub(crate) fn swapped(&self, id: FileId, closed: Closed, index: FileIndex) -> bool {
-        let (version, doomed) = {
+    pub(crate) fn swap_done(&self, id: FileId, closed: ClosedFile, index: FileIndex) -> bool {
+        let (version, must_delete) = {
             let mut all = self.closed.lock();
-            let Some(known) = all.get_mut(&id) else {
+            let Some(entry) = all.get_mut(&id) else {
                 return false;
             };
-            known.closed = closed;
-            known.version = known.version.saturating_add(1);
-            known.held = None;
-            known.unsure = false;
-            (known.version, known.settle())
+            entry.closed = closed;
+            entry.version = entry.version.saturating_add(1);
+            entry.pinned = None;
+            entry.in_doubt = false;
+            (entry.version, entry.end_swap())
         };
         self.open.lock().remove(id);
         self.indexes.lock().remove(id);
-        self.keep_index((id, version), Arc::new(index));
-        doomed
+        self.cache_index((id, version), Arc::new(index));
+        must_delete
     }
 
     /// Ends a replacement with an unknown outcome. Readers keep the pinned handle until a later
     /// replacement succeeds. Returns whether the file must now be deleted.
-    pub(crate) fn unsure(&self, id: FileId) -> bool {
+    pub(crate) fn swap_in_doubt(&self, id: FileId) -> bool {
         let mut closed = self.closed.lock();
-        closed.get_mut(&id).is_some_and(|known| {
-            known.unsure = true;
-            known.settle()
+        closed.get_mut(&id).is_some_and(|entry| {
+            entry.in_doubt = true;
+            entry.end_swap()
         })
     }
 
     /// Ends a replacement that was definitely not applied. Returns whether the file must now be
     /// deleted.
-    pub(crate) fn kept(&self, id: FileId) -> bool {
+    pub(crate) fn swap_failed(&self, id: FileId) -> bool {
         let mut closed = self.closed.lock();
-        closed.get_mut(&id).is_some_and(|known| {
+        closed.get_mut(&id).is_some_and(|entry| {
             // An earlier replacement may have been applied; if so, keep the handle pinned.
-            if !known.unsure {
-                known.held = None;
+            if !entry.in_doubt {
+                entry.pinned = None;
             }
-            known.settle()
+            entry.end_swap()
         })
     }
 
     /// Whether corruption was found in the file.
-    pub(crate) fn is_damaged(&self, id: FileId) -> bool {
-        self.counters.is_damaged(&path(id).to_string())
+    pub(crate) fn is_corrupt(&self, id: FileId) -> bool {
+        self.counters.is_corrupt(&path(id).to_string())
     }
 
     /// Caches the handle of a file that is already open.
     pub(crate) fn add_handle(&self, id: FileId, file: Arc<dyn VolumeFile>) {
-        self.keep_handle((id, self.version(id).0), Arc::new(Opened::new(file)));
+        self.cache_handle((id, self.version(id).0), Arc::new(OpenFile::new(file)));
     }
 
-    fn keep_handle(&self, version: Version, opened: Arc<Opened>) {
+    fn cache_handle(&self, version: Version, opened: Arc<OpenFile>) {
         let mut open = self.open.lock();
         open.put(version, opened);
-        if open.held.len() > OPEN_MAX {
-            open.forget_one(version);
+        if open.items.len() > OPEN_MAX {
+            open.evict_one(version);
         }
     }
 
@@ -318,26 +318,26 @@ impl Files {
     }
 
     /// Marks a file's bytes as already counted as reclaimed, so that its deletion adds none.
-    pub(crate) fn count(&self, id: FileId) {
-        if let Some(known) = self.closed.lock().get_mut(&id) {
-            known.counted = true;
+    pub(crate) fn mark_counted(&self, id: FileId) {
+        if let Some(entry) = self.closed.lock().get_mut(&id) {
+            entry.counted = true;
         }
     }
 
     /// Unregisters a file that is about to be deleted, and returns the bytes to count as reclaimed.
     /// Returns `None` during a replacement, whose rename would recreate the file; the rewriter then
     /// has it deleted.
-    pub(crate) fn forget(&self, id: FileId) -> Option<u64> {
+    pub(crate) fn unregister(&self, id: FileId) -> Option<u64> {
         let len = {
             let mut closed = self.closed.lock();
             match closed.get_mut(&id) {
-                Some(known) if known.place != Place::Settled => {
-                    known.place = Place::Doomed;
+                Some(entry) if entry.swap != Swap::Idle => {
+                    entry.swap = Swap::ThenDelete;
                     return None;
                 }
                 _ => {
-                    let known = closed.remove(&id).filter(|known| !known.counted);
-                    known.map_or(0, |known| known.closed.len)
+                    let entry = closed.remove(&id).filter(|entry| !entry.counted);
+                    entry.map_or(0, |entry| entry.closed.len)
                 }
             }
         };
@@ -350,8 +350,8 @@ impl Files {
     pub(crate) fn remove_shard(&self, shard: ShardId) {
         self.closed.lock().retain(|id, _| id.shard != shard);
         let other = |id: &Version| id.0.shard != shard;
-        self.open.lock().held.retain(|id, _| other(id));
-        self.indexes.lock().held.retain(|id, _| other(id));
+        self.open.lock().items.retain(|id, _| other(id));
+        self.indexes.lock().items.retain(|id, _| other(id));
     }
 
     /// A handle for reading.
@@ -360,32 +360,32 @@ impl Files {
     }
 
     /// A handle for reading, with its record of recently verified frames.
-    pub(crate) async fn opened(&self, id: FileId) -> Result<Arc<Opened>, VolumeError> {
-        let version = match self.open_already(id) {
+    pub(crate) async fn opened(&self, id: FileId) -> Result<Arc<OpenFile>, VolumeError> {
+        let version = match self.cached_handle(id) {
             Ok(opened) => return Ok(opened),
             Err(version) => version,
         };
-        let opened = Arc::new(Opened::new(self.volume.open(&path(id)).await?));
-        self.keep_handle(version, Arc::clone(&opened));
+        let opened = Arc::new(OpenFile::new(self.volume.open(&path(id)).await?));
+        self.cache_handle(version, Arc::clone(&opened));
         Ok(opened)
     }
 
     /// The pinned or cached handle, or else the version that must be opened.
-    pub(crate) fn open_already(&self, id: FileId) -> Result<Arc<Opened>, Version> {
+    pub(crate) fn cached_handle(&self, id: FileId) -> Result<Arc<OpenFile>, Version> {
         let version = {
             let closed = self.closed.lock();
-            let known = closed.get(&id);
-            if let Some(held) = known.and_then(|known| known.held.clone()) {
+            let entry = closed.get(&id);
+            if let Some(held) = entry.and_then(|entry| entry.pinned.clone()) {
                 return Ok(held);
             }
-            (id, known.map_or(0, |known| known.version))
+            (id, entry.map_or(0, |entry| entry.version))
         };
         self.open.lock().get(version).ok_or(version)
     }
 
     /// Marks newly committed frames of the current file as verified at `now`, so that they can be
     /// sent without being read back (INV-S4).
-    pub(crate) fn written(&self, id: FileId, frames: &[(Frame, u64)], now: Duration) {
+    pub(crate) fn mark_written(&self, id: FileId, frames: &[(Frame, u64)], now: Duration) {
         let version = (id, self.version(id).0);
         let opened = self.open.lock().get(version);
         if let Some(opened) = opened {
@@ -396,21 +396,21 @@ impl Files {
     }
 
     /// Discards the current file's record of verified frames, after a failed write or sync.
-    pub(crate) fn distrust(&self, id: FileId) {
+    pub(crate) fn clear_marks(&self, id: FileId) {
         let version = (id, self.version(id).0);
         let opened = self.open.lock().get(version);
         if let Some(opened) = opened {
-            opened.distrust();
+            opened.clear_marks();
         }
     }
 
     /// The index of a closed file: from the cache, its footer, the local index, or else a scan.
     pub(crate) async fn index(&self, id: FileId) -> Result<Arc<FileIndex>, VolumeError> {
-        if let Some(index) = self.index_already(id) {
+        if let Some(index) = self.cached_index(id) {
             return Ok(index);
         }
-        let known = self.closed.lock().get(&id).map(|k| (k.closed, k.version));
-        let Some((closed, version)) = known else {
+        let entry = self.closed.lock().get(&id).map(|k| (k.closed, k.version));
+        let Some((closed, version)) = entry else {
             let path = path(id).to_string();
             return Err(VolumeError::NotFound { path });
         };
@@ -422,31 +422,31 @@ impl Files {
         };
         let index = match footer {
             Some(footer) => footer.index,
-            None => match kept_index(&self.index, &*file, id, closed.len).await? {
+            None => match stored_index(&self.index, &*file, id, closed.len).await? {
                 Some((index, _)) => index,
                 None => scan_index(&*file, id, closed.len).await?,
             },
         };
         let index = Arc::new(index);
-        self.keep_index((id, version), Arc::clone(&index));
+        self.cache_index((id, version), Arc::clone(&index));
         Ok(index)
     }
 
     /// The index of a closed file, if it is cached.
-    pub(crate) fn index_already(&self, id: FileId) -> Option<Arc<FileIndex>> {
+    pub(crate) fn cached_index(&self, id: FileId) -> Option<Arc<FileIndex>> {
         let version = (id, self.version(id).0);
         self.indexes.lock().get(version)
     }
 
-    fn keep_index(&self, id: Version, index: Arc<FileIndex>) {
+    fn cache_index(&self, id: Version, index: Arc<FileIndex>) {
         let mut indexes = self.indexes.lock();
         indexes.put(id, index);
-        let extents = |indexes: &Recent<Arc<FileIndex>>| {
-            let held = indexes.held.values();
+        let extents = |indexes: &Lru<Arc<FileIndex>>| {
+            let held = indexes.items.values();
             held.map(|(_, index)| index.extent_count()).sum::<usize>()
         };
         let mut total = extents(&indexes);
-        while total > EXTENTS_MAX && indexes.forget_one(id) {
+        while total > EXTENTS_MAX && indexes.evict_one(id) {
             total = extents(&indexes);
         }
     }
@@ -492,8 +492,8 @@ pub(crate) async fn read_footer(
 async fn scan_index(file: &dyn VolumeFile, id: FileId, len: u64) -> Result<FileIndex, VolumeError> {
     let mut scanner = Scanner::new(file, id.seed(), len, true);
     let mut index = FileIndex::default();
-    while let Step::Round(round) = scanner.next().await? {
-        index.add_round(&round);
+    while let Step::Commit(commit) = scanner.next().await? {
+        index.add_commit(&commit);
     }
     Ok(index)
 }

@@ -263,7 +263,7 @@ pub(crate) fn check(seed: Seed, position: u64, bytes: &[u8]) -> Check {
     if frame.kind == Kind::Append {
         let end = FRAME_HEADER_LEN + frame.payload_len as usize;
         let batch = bytes.get(FRAME_HEADER_LEN..end);
-        if !batch.is_some_and(batch_is_whole) {
+        if !batch.is_some_and(batch_crc_matches) {
             return Check::BadBatch(frame);
         }
     }
@@ -271,7 +271,7 @@ pub(crate) fn check(seed: Seed, position: u64, bytes: &[u8]) -> Check {
 }
 
 /// Whether the CRC stored in `batch` matches its contents.
-fn batch_is_whole(batch: &[u8]) -> bool {
+fn batch_crc_matches(batch: &[u8]) -> bool {
     let Some((prefix, rest)) = batch.split_at_checked(BATCH_PREFIX_LEN) else {
         return false;
     };
@@ -281,7 +281,7 @@ fn batch_is_whole(batch: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::super::file::{FileHeader, FileHeaderError, FileId};
-    use super::super::payload::{CatalogueEntry, Round};
+    use super::super::payload::{CatalogueEntry, CommitPayload};
     use super::*;
     use crate::conformance::batch_of;
     use crate::ids::{OwnerEpoch, ShardId};
@@ -361,12 +361,12 @@ mod tests {
     }
 
     #[test]
-    fn every_bit_of_a_frame_is_covered() {
+    fn checksums_detect_every_bit_flip_and_truncation() {
         let (frame, bytes) = append_frame();
         for bit in 0..bytes.len() * 8 {
-            let mut damaged = bytes.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            let found = check(file().seed(), 4096, &damaged);
+            let mut corrupt = bytes.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            let found = check(file().seed(), 4096, &corrupt);
             let expected = if bit / 8 >= FRAME_HEADER_LEN + BATCH_PREFIX_LEN {
                 Check::BadBatch(frame)
             } else {
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn file_headers_round_trip_and_say_when_they_are_newer() {
+    fn file_headers_round_trip_and_newer_versions_are_rejected() {
         let header = FileHeader {
             id: file(),
             first_lsn: 5,
@@ -408,18 +408,21 @@ mod tests {
         newer[60..].copy_from_slice(&crc.to_be_bytes());
         let found = FileHeader::decode(file(), &newer);
         assert_eq!(found, Err(FileHeaderError::Newer(3)));
-        let again = FileHeader {
+        let rewritten = FileHeader {
             rewritten: Some(777),
             ..header
         };
-        assert_eq!(FileHeader::decode(file(), &again.encode()), Ok(again));
+        assert_eq!(
+            FileHeader::decode(file(), &rewritten.encode()),
+            Ok(rewritten)
+        );
         let unsynced = FileHeader {
             unsynced: true,
             ..header
         };
         assert_eq!(unsynced.encode()[52..60], 1_u64.to_be_bytes());
         assert_eq!(FileHeader::decode(file(), &unsynced.encode()), Ok(unsynced));
-        assert_eq!((header.end_lsn(9), again.end_lsn(9)), (14, 782));
+        assert_eq!((header.end_lsn(9), rewritten.end_lsn(9)), (14, 782));
     }
 
     #[test]
@@ -443,12 +446,12 @@ mod tests {
     fn catalogue_and_commit_payloads_round_trip() {
         let entry = CatalogueEntry {
             log: append_frame().0.log,
-            birth: 9,
+            create_lsn: 9,
             start: 1,
             end: 5,
             epoch: Some(LeaderEpoch(3)),
             last_epoch: None,
-            damaged: true,
+            corrupt: true,
             name: "orders".to_owned(),
         };
         let mut out = BytesMut::new();
@@ -459,12 +462,12 @@ mod tests {
             assert_eq!(CatalogueEntry::decode(&mut bytes).as_ref(), Some(&entry));
         }
         assert_eq!(CatalogueEntry::decode(&mut bytes), None);
-        let round = Round {
+        let commit = CommitPayload {
             crc: 7,
             ends: vec![(entry.log, 5), (NO_LOG, 0)],
         };
-        let bytes = round.encode();
-        assert_eq!(Round::decode(&bytes), Some(round));
-        assert_eq!(Round::decode(&bytes[..31]), None);
+        let bytes = commit.encode();
+        assert_eq!(CommitPayload::decode(&bytes), Some(commit));
+        assert_eq!(CommitPayload::decode(&bytes[..31]), None);
     }
 }

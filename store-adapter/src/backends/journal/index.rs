@@ -120,7 +120,7 @@ pub(crate) struct Anchor {
 
 impl Anchor {
     /// Whether `file` contains this commit frame.
-    pub(crate) async fn holds(&self, file: &dyn VolumeFile) -> Result<bool, VolumeError> {
+    pub(crate) async fn is_in(&self, file: &dyn VolumeFile) -> Result<bool, VolumeError> {
         let bytes = file.read_at(self.position, FRAME_HEADER_LEN).await?;
         let Some((frame, crc)) = Frame::decode(&bytes) else {
             return Ok(false);
@@ -178,14 +178,14 @@ fn with_log(mut key: Vec<u8>, log: LogId) -> Vec<u8> {
 }
 
 /// Appends a checksum that covers both the key and the value.
-fn sealed(key: &[u8], mut value: BytesMut) -> Vec<u8> {
+fn with_crc(key: &[u8], mut value: BytesMut) -> Vec<u8> {
     let crc = crc32c::crc32c_append(crc32c::crc32c(key), &value);
     value.put_u32(crc);
     value.to_vec()
 }
 
 /// Verifies a value's checksum. Returns the value without it, and the checksum.
-fn opened<'a>(key: &[u8], value: &'a [u8]) -> Option<(&'a [u8], u32)> {
+fn check_crc<'a>(key: &[u8], value: &'a [u8]) -> Option<(&'a [u8], u32)> {
     let (body, crc) = value.split_last_chunk::<4>()?;
     let crc = u32::from_be_bytes(*crc);
     (crc32c::crc32c_append(crc32c::crc32c(key), body) == crc).then_some((body, crc))
@@ -193,12 +193,12 @@ fn opened<'a>(key: &[u8], value: &'a [u8]) -> Option<(&'a [u8], u32)> {
 
 /// An order-independent digest of a set of entries, which detects missing or stale ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Sum {
+struct Digest {
     count: u64,
     crcs: u64,
 }
 
-impl Sum {
+impl Digest {
     fn add(&mut self, crc: u32) {
         self.count = self.count.wrapping_add(1);
         self.crcs = self.crcs.wrapping_add(u64::from(crc));
@@ -238,7 +238,7 @@ pub(crate) struct Checkpointer {
     entries: BTreeMap<LogId, u32>,
     extents: BTreeMap<LogId, u32>,
     /// Whether the stored entries may not match the checksums, so a full checkpoint is needed.
-    broken: bool,
+    out_of_sync: bool,
 }
 
 impl Checkpointer {
@@ -249,13 +249,13 @@ impl Checkpointer {
             file: None,
             entries: BTreeMap::new(),
             extents: BTreeMap::new(),
-            broken: true,
+            out_of_sync: true,
         }
     }
 
     /// Whether the next checkpoint must hold all logs.
     pub(crate) fn needs_all(&self) -> bool {
-        self.broken
+        self.out_of_sync
     }
 
     /// Writes a checkpoint. After an error the next one must hold all logs.
@@ -264,26 +264,26 @@ impl Checkpointer {
         store: &dyn IndexStore,
         changes: Changes,
     ) -> Result<(), IndexError> {
-        if self.broken && !changes.all {
+        if self.out_of_sync && !changes.all {
             return Ok(());
         }
-        self.broken = true;
+        self.out_of_sync = true;
         let mut batch = Vec::new();
         if changes.all {
             self.entries.clear();
-            forget(store, &shard_key(b'p', self.shard), &mut batch)?;
-            forget(store, &shard_key(b'i', self.shard), &mut batch)?;
+            remove_prefix(store, &shard_key(b'p', self.shard), &mut batch)?;
+            remove_prefix(store, &shard_key(b'i', self.shard), &mut batch)?;
             self.file = None;
         }
         if self.file != Some(changes.file) {
             self.extents.clear();
             if let Some(before) = self.file {
-                forget(store, &file_key(b'i', before), &mut batch)?;
+                remove_prefix(store, &file_key(b'i', before), &mut batch)?;
             }
             self.file = Some(changes.file);
         }
         for (log, change) in changes.logs {
-            self.log(changes.file, log, change, &mut batch);
+            self.write_log(changes.file, log, change, &mut batch);
         }
         let key = shard_key(b'k', self.shard);
         let mut value = BytesMut::new();
@@ -293,14 +293,14 @@ impl Checkpointer {
         changes.anchor.put(&mut value);
         sum(&self.entries).put(&mut value);
         sum(&self.extents).put(&mut value);
-        let value = sealed(&key, value);
+        let value = with_crc(&key, value);
         batch.push(IndexChange::Put(key, value));
         store.apply(&batch)?;
-        self.broken = false;
+        self.out_of_sync = false;
         Ok(())
     }
 
-    fn log(
+    fn write_log(
         &mut self,
         file: FileId,
         log: LogId,
@@ -313,15 +313,15 @@ impl Checkpointer {
             None => (None, Vec::new()),
             Some((entry, extents)) => (Some(entry), extents),
         };
-        let mut set = |held: &mut BTreeMap<LogId, u32>, key: Vec<u8>, value: Option<BytesMut>| {
+        let mut set = |crcs: &mut BTreeMap<LogId, u32>, key: Vec<u8>, value: Option<BytesMut>| {
             let Some(value) = value else {
-                held.remove(&log);
+                crcs.remove(&log);
                 batch.push(IndexChange::Remove(key));
                 return;
             };
-            let value = sealed(&key, value);
-            if let Some((_, crc)) = opened(&key, &value) {
-                held.insert(log, crc);
+            let value = with_crc(&key, value);
+            if let Some((_, crc)) = check_crc(&key, &value) {
+                crcs.insert(log, crc);
             }
             batch.push(IndexChange::Put(key, value));
         };
@@ -342,7 +342,7 @@ impl Checkpointer {
 }
 
 /// Adds the removal of every key that starts with `prefix`.
-fn forget(
+fn remove_prefix(
     store: &dyn IndexStore,
     prefix: &[u8],
     batch: &mut Vec<IndexChange>,
@@ -352,8 +352,8 @@ fn forget(
     Ok(())
 }
 
-fn sum(crcs: &BTreeMap<LogId, u32>) -> Sum {
-    let mut sum = Sum::default();
+fn sum(crcs: &BTreeMap<LogId, u32>) -> Digest {
+    let mut sum = Digest::default();
     for crc in crcs.values() {
         sum.add(*crc);
     }
@@ -366,15 +366,15 @@ pub(crate) fn load(store: &dyn IndexStore, shard: ShardId) -> Result<Option<Hint
     let found = store.scan(&key)?;
     let Some((file, anchor, sums)) = found
         .first()
-        .and_then(|(_, value)| opened(&key, value))
-        .and_then(|(body, _)| checkpoint(shard, body))
+        .and_then(|(_, value)| check_crc(&key, value))
+        .and_then(|(body, _)| decode_checkpoint(shard, body))
     else {
         return Ok(None);
     };
     let mut table = Table::new();
-    let mut entries = Sum::default();
+    let mut entries = Digest::default();
     for (key, value) in store.scan(&shard_key(b'p', shard))? {
-        let Some((mut body, crc)) = opened(&key, &value) else {
+        let Some((mut body, crc)) = check_crc(&key, &value) else {
             return Ok(None);
         };
         let Some(entry) = CatalogueEntry::decode(&mut body) else {
@@ -384,9 +384,9 @@ pub(crate) fn load(store: &dyn IndexStore, shard: ShardId) -> Result<Option<Hint
         table.insert(entry.log, from_catalogue(entry));
     }
     let mut index = FileIndex::default();
-    let mut extents = Sum::default();
+    let mut extents = Digest::default();
     for (key, value) in store.scan(&file_key(b'i', file))? {
-        let Some((body, crc)) = opened(&key, &value) else {
+        let Some((body, crc)) = check_crc(&key, &value) else {
             return Ok(None);
         };
         let Some(part) = FileIndex::decode(body) else {
@@ -403,29 +403,32 @@ pub(crate) fn load(store: &dyn IndexStore, shard: ShardId) -> Result<Option<Hint
     }))
 }
 
-fn checkpoint(shard: ShardId, mut body: &[u8]) -> Option<(FileId, Anchor, (Sum, Sum))> {
+fn decode_checkpoint(
+    shard: ShardId,
+    mut body: &[u8],
+) -> Option<(FileId, Anchor, (Digest, Digest))> {
     let epoch = crate::ids::OwnerEpoch {
         assignment: body.try_get_u32().ok()?,
         instance: body.try_get_u64().ok()?,
     };
     let seq = body.try_get_u64().ok()?;
     let anchor = Anchor::get(&mut body)?;
-    let sums = (Sum::get(&mut body)?, Sum::get(&mut body)?);
+    let sums = (Digest::get(&mut body)?, Digest::get(&mut body)?);
     Some((FileId { shard, epoch, seq }, anchor, sums))
 }
 
 /// The change that stores the index of a closed file without a footer.
-pub(crate) fn keep_file(file: FileId, anchor: Anchor, index: &FileIndex) -> IndexChange {
+pub(crate) fn put_file_index(file: FileId, anchor: Anchor, index: &FileIndex) -> IndexChange {
     let key = file_key(b's', file);
     let mut value = BytesMut::new();
     anchor.put(&mut value);
     index.encode(&mut value);
-    let value = sealed(&key, value);
+    let value = with_crc(&key, value);
     IndexChange::Put(key, value)
 }
 
 /// The change that removes the index of a deleted file.
-pub(crate) fn forget_file(file: FileId) -> IndexChange {
+pub(crate) fn remove_file_index(file: FileId) -> IndexChange {
     IndexChange::Remove(file_key(b's', file))
 }
 
@@ -437,25 +440,25 @@ pub(crate) fn load_file(
     let key = file_key(b's', file);
     let found = store.scan(&key)?;
     Ok(found.first().and_then(|(_, value)| {
-        let (mut body, _) = opened(&key, value)?;
+        let (mut body, _) = check_crc(&key, value)?;
         let anchor = Anchor::get(&mut body)?;
         Some((anchor, FileIndex::decode(body)?))
     }))
 }
 
 /// Loads the index of a file without a footer, if it matches the file and its data length `len`.
-pub(crate) async fn kept_index(
+pub(crate) async fn stored_index(
     index: &Arc<dyn IndexStore>,
     file: &dyn VolumeFile,
     id: FileId,
     len: u64,
 ) -> Result<Option<(FileIndex, Anchor)>, VolumeError> {
-    let kept = load_file(&**index, id).unwrap_or_else(|error| {
+    let stored = load_file(&**index, id).unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to load an index; scanning the journal file instead");
         None
     });
-    match kept {
-        Some((anchor, index)) if anchor.end == len && anchor.holds(file).await? => {
+    match stored {
+        Some((anchor, index)) if anchor.end == len && anchor.is_in(file).await? => {
             Ok(Some((index, anchor)))
         }
         _ => Ok(None),

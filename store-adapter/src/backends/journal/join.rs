@@ -13,26 +13,26 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::asked::closed;
-use super::copying::bytes_of;
+use super::asked::closed_error;
+use super::copying::total_bytes;
 use super::extents::Segment;
 use super::file::FileId;
-use super::left_alone::LeftAlone;
-use super::queue::{Command, Reply, answer};
-use super::rewrite::{Failed, Rewriter};
-use super::sifter::Sifters;
+use super::left_alone::SkippedFiles;
+use super::queue::{Command, Reply, respond};
+use super::rewrite::{RewriteError, Rewriter};
+use super::sifter::LogFilters;
 use super::writer::Writer;
 use crate::fault::{Fault, planted};
 use crate::ids::LogId;
 use crate::record::batch::BatchHeader;
 use crate::record::rebuild::is_filler;
 use crate::runtime::Pace;
-use crate::store::{Left, Sieve, StoreError, StoredBatch};
+use crate::store::{CompactionFilter, Retained, StoreError, StoredBatch};
 
 /// The outcome of a merge, sent to the writer.
 #[derive(Debug)]
-pub(crate) struct Joined {
-    /// The target file, on which [`Command::Keep`] took a reference.
+pub(crate) struct MergeResult {
+    /// The target file, on which [`Command::Retain`] took a reference.
     pub(super) into: FileId,
     /// The files merged into it; empty if the merge failed.
     pub(super) from: Vec<FileId>,
@@ -42,13 +42,13 @@ pub(crate) struct Joined {
 
 /// A filter that drops filler batches, since the next frame can cover their offsets.
 #[derive(Debug)]
-struct Fillers;
+struct DropFillers;
 
-impl Sieve for Fillers {
-    fn sift(&self, batch: &StoredBatch) -> Left {
+impl CompactionFilter for DropFillers {
+    fn sift(&self, batch: &StoredBatch) -> Retained {
         match BatchHeader::read(&batch.bytes) {
-            Ok(header) if is_filler(&header) || planted(Fault::JoinedNotWhole) => Left::Nothing,
-            _ => Left::Whole,
+            Ok(header) if is_filler(&header) || planted(Fault::JoinedNotWhole) => Retained::Nothing,
+            _ => Retained::Whole,
         }
     }
 }
@@ -57,14 +57,14 @@ impl Rewriter {
     /// Merges one run of small files, if there is one. Returns whether a retry is needed. Fails
     /// only if the shard was closed or lost.
     ///
-    /// Sets `unsettled` to the target file if the outcome is unknown. Until [`Self::settle`]
+    /// Sets `in_doubt` to the target file if the outcome is unknown. Until [`Self::undo_merge`]
     /// resolves that, no file of the shard may be compacted or merged.
-    pub(super) async fn join(
+    pub(super) async fn merge(
         &self,
-        left_alone: &mut LeftAlone,
-        unsettled: &mut Option<FileId>,
-    ) -> Result<bool, Failed> {
-        let Some(run) = self.small_files(left_alone) else {
+        skipped: &mut SkippedFiles,
+        in_doubt: &mut Option<FileId>,
+    ) -> Result<bool, RewriteError> {
+        let Some(run) = self.pick_merge(skipped) else {
             return Ok(false);
         };
         let Some(&into) = run.first() else {
@@ -72,106 +72,106 @@ impl Rewriter {
         };
         // Take a reference, so that the target is not deleted during the merge.
         let (reply, outcome) = oneshot::channel();
-        self.shard.queue.push(Command::Keep(into, reply));
-        match outcome.await.unwrap_or_else(|_| Err(closed())) {
+        self.shard.queue.push(Command::Retain(into, reply));
+        match outcome.await.unwrap_or_else(|_| Err(closed_error())) {
             Ok(()) => {}
             // The file is about to be deleted, or the writer is overloaded.
             Err(_) if self.shard.check().is_ok() => return Ok(true),
-            Err(_) => return Err(Failed::Ended),
+            Err(_) => return Err(RewriteError::Closed),
         }
-        let failed = match self.join_files(&run).await {
+        let failed = match self.merge_files(&run).await {
             Ok(()) => {
                 // There may be another run.
-                self.garbage.more.notify_one();
+                self.reclaim.wake.notify_one();
                 return Ok(false);
             }
-            Err(Failed::Ended) => return Err(Failed::Ended),
+            Err(RewriteError::Closed) => return Err(RewriteError::Closed),
             Err(failed) => failed,
         };
-        if let Failed::Unsure(_) = failed {
-            *unsettled = Some(into);
+        if let RewriteError::InDoubt(_) = failed {
+            *in_doubt = Some(into);
         } else {
-            self.tell(into, Vec::new(), Vec::new()).await?;
+            self.finish_merge(into, Vec::new(), Vec::new()).await?;
         }
         // One of the files was trimmed and deleted during the merge.
-        if matches!(failed, Failed::Step(_)) && !run.iter().all(|id| self.files.has(*id)) {
+        if matches!(failed, RewriteError::Io(_)) && !run.iter().all(|id| self.files.has(*id)) {
             return Ok(true);
         }
-        Ok(self.note(into, failed, left_alone))
+        Ok(self.record_failure(into, failed, skipped))
     }
 
     /// Undoes a merge with an unknown outcome by rewriting its target with only its own batches.
     /// Returns whether no such merge remains. Fails only if the shard was closed or lost.
-    pub(super) async fn settle(
+    pub(super) async fn undo_merge(
         &self,
-        left_alone: &mut LeftAlone,
-        unsettled: &mut Option<FileId>,
-    ) -> Result<bool, Failed> {
-        let Some(id) = *unsettled else {
+        skipped: &mut SkippedFiles,
+        in_doubt: &mut Option<FileId>,
+    ) -> Result<bool, RewriteError> {
+        let Some(id) = *in_doubt else {
             return Ok(true);
         };
-        if left_alone.has(id) {
+        if skipped.has(id) {
             return Ok(false);
         }
         let outcome = async {
-            let needed = self.needed(id).await?;
+            let live = self.live_extents(id).await?;
             // This blocks compaction, so it may use the whole disk reserve.
-            self.check_room(bytes_of(&needed), u64::MAX).await?;
-            self.replace_unsifted(id, &needed).await
+            self.check_space(total_bytes(&live), u64::MAX).await?;
+            self.replace_unfiltered(id, &live).await
         };
         match outcome.await {
             Ok(()) => {
-                *unsettled = None;
-                self.tell(id, Vec::new(), Vec::new()).await?;
+                *in_doubt = None;
+                self.finish_merge(id, Vec::new(), Vec::new()).await?;
                 Ok(true)
             }
-            Err(Failed::Ended) => Err(Failed::Ended),
+            Err(RewriteError::Closed) => Err(RewriteError::Closed),
             Err(failed) => {
-                self.note(id, failed, left_alone);
+                self.record_failure(id, failed, skipped);
                 Ok(false)
             }
         }
     }
 
-    async fn join_files(&self, run: &[FileId]) -> Result<(), Failed> {
-        let mut needed = Vec::new();
+    async fn merge_files(&self, run: &[FileId]) -> Result<(), RewriteError> {
+        let mut live = Vec::new();
         for id in run {
-            needed.extend(self.needed(*id).await?);
+            live.extend(self.live_extents(*id).await?);
         }
         let len = run.iter().map(|id| self.files.closed_len(*id)).sum();
-        self.check_room(bytes_of(&needed), len).await?;
-        let fillers: Arc<dyn Sieve> = Arc::new(Fillers);
-        let logs = needed.iter().map(|one| one.log);
-        let mut sifters = Sifters::of(logs.map(|log| (log, Arc::clone(&fillers), None)));
+        self.check_space(total_bytes(&live), len).await?;
+        let fillers: Arc<dyn CompactionFilter> = Arc::new(DropFillers);
+        let logs = live.iter().map(|one| one.log);
+        let mut filters = LogFilters::of(logs.map(|log| (log, Arc::clone(&fillers), None)));
         let mut pace = Pace::new(&self.env.clock, None);
-        let logs = self.replace(run, &needed, &mut sifters, &mut pace).await?;
+        let logs = self.replace(run, &live, &mut filters, &mut pace).await?;
         // The merged file is in place: no step may fail before the writer is notified.
         match run.split_first() {
-            Some((into, others)) => self.tell(*into, others.to_vec(), logs).await,
+            Some((into, others)) => self.finish_merge(*into, others.to_vec(), logs).await,
             None => Ok(()),
         }
     }
 
     /// Reports the merge's outcome to the writer. Fails only if the shard was closed or lost.
-    async fn tell(
+    async fn finish_merge(
         &self,
         into: FileId,
         from: Vec<FileId>,
         logs: Vec<(LogId, Segment)>,
-    ) -> Result<(), Failed> {
-        let joined = Joined { into, from, logs };
+    ) -> Result<(), RewriteError> {
+        let merged = MergeResult { into, from, logs };
         let (reply, outcome) = oneshot::channel();
-        self.shard.queue.push(Command::Join(joined, reply));
+        self.shard.queue.push(Command::ApplyMerge(merged, reply));
         match outcome.await {
             Ok(Ok(())) => Ok(()),
-            _ => Err(Failed::Ended),
+            _ => Err(RewriteError::Closed),
         }
     }
 }
 
 impl Writer {
     /// Takes a reference on a closed file. Replies `NotFound` if the file is already unreferenced.
-    pub(super) fn keep_file(&mut self, id: FileId, reply: Reply<()>) {
+    pub(super) fn retain_file(&mut self, id: FileId, reply: Reply<()>) {
         let outcome = match self.refs.get_mut(&id) {
             Some(uses) => {
                 *uses = uses.saturating_add(1);
@@ -179,17 +179,17 @@ impl Writer {
             }
             None => Err(StoreError::NotFound),
         };
-        answer(reply, outcome);
+        respond(reply, outcome);
     }
 
     /// Points the logs' indexes at the merged file, and deletes the files left unreferenced.
-    /// Releases the reference that [`Writer::keep_file`] took.
-    pub(super) async fn joined(&mut self, joined: Joined, reply: Reply<()>) {
-        let mut files = vec![joined.into];
-        files.extend(&joined.from);
-        for (id, segment) in joined.logs {
+    /// Releases the reference that [`Writer::retain_file`] took.
+    pub(super) async fn apply_merge(&mut self, apply_merge: MergeResult, reply: Reply<()>) {
+        let mut files = vec![apply_merge.into];
+        files.extend(&apply_merge.from);
+        for (id, segment) in apply_merge.logs {
             if let Some(log) = self.logs.get(&id) {
-                log.index.write().join(&files, segment);
+                log.index.write().merge(&files, segment);
             }
         }
         for id in &files {
@@ -201,10 +201,14 @@ impl Writer {
         for id in &files {
             self.refs.remove(id);
         }
-        let gone = joined.from.iter().filter(|id| files.contains(id)).count();
-        let counter = &self.parts.config.counters.joined_files;
+        let gone = apply_merge
+            .from
+            .iter()
+            .filter(|id| files.contains(id))
+            .count();
+        let counter = &self.deps.config.counters.joined_files;
         counter.fetch_add(gone as u64, std::sync::atomic::Ordering::Relaxed);
         self.remove_files(files).await;
-        answer(reply, Ok(()));
+        respond(reply, Ok(()));
     }
 }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 use super::file::FileId;
 use super::files::{Files, path};
-use super::index::{Changes, Checkpointer, IndexChange, IndexStore, forget_file};
+use super::index::{Changes, Checkpointer, IndexChange, IndexStore, remove_file_index};
 use crate::ids::ShardId;
 use crate::runtime::Clock;
 use crate::volume::{VolumeError, VolumeFile};
@@ -32,38 +32,38 @@ pub(crate) enum Job {
 
 /// An unreferenced file that is waiting to be deleted.
 #[derive(Debug)]
-struct Needless {
+struct PendingDelete {
     id: FileId,
     /// Synced before the deletion, so that the change that freed this file is durable (`INV-S5`).
-    behind: Option<Arc<dyn VolumeFile>>,
+    sync_first: Option<Arc<dyn VolumeFile>>,
     /// The bytes that the deletion frees; set once the file is unregistered from [`Files`].
     freed: Option<u64>,
     /// Whether a failed deletion has been logged.
-    told: bool,
+    logged: bool,
 }
 
-/// Runs jobs in order until the channel closes. Sets `all` when the next index checkpoint must
-/// include every log.
+/// Runs jobs in order until the channel closes. Sets `needs_full` when the next index checkpoint
+/// must include every log.
 pub(crate) async fn run(
     files: Arc<Files>,
     clock: Arc<dyn Clock>,
     shard: ShardId,
-    all: Arc<AtomicBool>,
+    needs_full: Arc<AtomicBool>,
     mut jobs: mpsc::Receiver<Job>,
 ) {
     let index = Arc::clone(files.local());
     let mut checkpointer = Checkpointer::new(shard);
-    let mut stay = Vec::new();
+    let mut remaining = Vec::new();
     let mut retry = None;
     loop {
         let job = tokio::select! {
             biased;
             job = jobs.recv() => job,
             () = async { retry.get_or_insert_with(|| clock.sleep(RETRY)).await },
-                if !stay.is_empty() =>
+                if !remaining.is_empty() =>
             {
                 retry = None;
-                stay = remove_all(&files, stay).await;
+                remaining = remove_all(&files, remaining).await;
                 continue;
             }
         };
@@ -75,14 +75,14 @@ pub(crate) async fn run(
                     tracing::warn!(%error, "failed to sync a journal file footer");
                 }
             }
-            Job::Remove(id, behind) => {
-                stay.push(Needless {
+            Job::Remove(id, sync_first) => {
+                remaining.push(PendingDelete {
                     id,
-                    behind,
+                    sync_first,
                     freed: None,
-                    told: false,
+                    logged: false,
                 });
-                stay = remove_all(&files, stay).await;
+                remaining = remove_all(&files, remaining).await;
             }
             Job::Checkpoint(changes) => {
                 if let Err(error) = checkpointer.write(&*index, changes) {
@@ -92,18 +92,18 @@ pub(crate) async fn run(
                          journal"
                     );
                 }
-                all.store(checkpointer.needs_all(), Ordering::SeqCst);
+                needs_full.store(checkpointer.needs_all(), Ordering::SeqCst);
             }
         }
     }
 }
 
 /// Deletes the files, and returns those whose deletion failed.
-async fn remove_all(files: &Files, needless: Vec<Needless>) -> Vec<Needless> {
-    let mut stay = Vec::new();
-    for mut one in needless {
+async fn remove_all(files: &Files, pending: Vec<PendingDelete>) -> Vec<PendingDelete> {
+    let mut remaining = Vec::new();
+    for mut one in pending {
         if let Err(error) = one.remove(files).await {
-            if !std::mem::replace(&mut one.told, true) {
+            if !std::mem::replace(&mut one.logged, true) {
                 let path = path(one.id);
                 tracing::warn!(
                     %path,
@@ -111,22 +111,22 @@ async fn remove_all(files: &Files, needless: Vec<Needless>) -> Vec<Needless> {
                     "failed to remove an unused journal file; will retry"
                 );
             }
-            stay.push(one);
+            remaining.push(one);
         }
     }
-    stay
+    remaining
 }
 
-impl Needless {
+impl PendingDelete {
     /// Deletes the file. If a rewrite is replacing it, the rewriter requests the deletion again.
     async fn remove(&mut self, files: &Files) -> Result<(), VolumeError> {
-        if let Some(behind) = &self.behind {
-            behind.sync_data().await?;
-            self.behind = None;
+        if let Some(sync_first) = &self.sync_first {
+            sync_first.sync_data().await?;
+            self.sync_first = None;
         }
         let freed = match self.freed {
             Some(freed) => freed,
-            None => match files.forget(self.id) {
+            None => match files.unregister(self.id) {
                 Some(freed) => *self.freed.insert(freed),
                 None => return Ok(()),
             },
@@ -136,9 +136,9 @@ impl Needless {
             _ => {}
         }
         let counters = files.counters();
-        counters.unlinked(path(self.id).as_str());
+        counters.clear_corrupt(path(self.id).as_str());
         counters.freed_bytes.fetch_add(freed, Ordering::Relaxed);
-        apply(&**files.local(), &[forget_file(self.id)]);
+        apply(&**files.local(), &[remove_file_index(self.id)]);
         Ok(())
     }
 }

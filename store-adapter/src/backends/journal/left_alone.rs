@@ -12,38 +12,38 @@ const WAIT_MAX: Duration = Duration::from_mins(5);
 
 /// The files of one shard that are corrupt or in backoff.
 #[derive(Debug, Default)]
-pub(super) struct LeftAlone {
-    damaged: BTreeSet<FileId>,
+pub(super) struct SkippedFiles {
+    corrupt: BTreeSet<FileId>,
     /// The backoff to apply after each file's next failure.
-    waits: BTreeMap<FileId, Duration>,
+    backoffs: BTreeMap<FileId, Duration>,
     /// When each current backoff ends, on the monotonic clock.
     until: BTreeMap<FileId, Duration>,
 }
 
-impl LeftAlone {
-    pub(super) fn damaged(&mut self, id: FileId) {
-        self.damaged.insert(id);
+impl SkippedFiles {
+    pub(super) fn mark_corrupt(&mut self, id: FileId) {
+        self.corrupt.insert(id);
     }
 
-    pub(super) fn is_damaged(&self, id: FileId) -> bool {
-        self.damaged.contains(&id)
+    pub(super) fn is_corrupt(&self, id: FileId) -> bool {
+        self.corrupt.contains(&id)
     }
 
-    pub(super) fn failed(&mut self, id: FileId, now: Duration) {
-        let wait = self.waits.entry(id).or_default();
+    pub(super) fn back_off(&mut self, id: FileId, now: Duration) {
+        let wait = self.backoffs.entry(id).or_default();
         self.until.insert(id, now.saturating_add(*wait));
         *wait = (*wait * 2).clamp(WAIT_MIN, WAIT_MAX);
     }
 
     /// Clears expired backoffs and forgets deleted files. Returns whether any backoff remains.
-    pub(super) fn wake(&mut self, now: Duration, is_there: impl Fn(FileId) -> bool) -> bool {
-        self.waits.retain(|id, _| is_there(*id));
+    pub(super) fn expire(&mut self, now: Duration, exists: impl Fn(FileId) -> bool) -> bool {
+        self.backoffs.retain(|id, _| exists(*id));
         self.until.retain(|_, until| *until > now);
         !self.until.is_empty()
     }
 
     pub(super) fn has(&self, id: FileId) -> bool {
-        self.is_damaged(id) || self.until.contains_key(&id)
+        self.is_corrupt(id) || self.until.contains_key(&id)
     }
 }
 
@@ -53,20 +53,20 @@ mod tests {
     use crate::ids::{OwnerEpoch, ShardId};
 
     #[test]
-    fn a_file_that_always_fails_is_tried_ever_less_often() {
+    fn repeated_failures_back_off_exponentially() {
         let id = FileId {
             shard: ShardId(0),
             epoch: OwnerEpoch::single(1),
             seq: 0,
         };
-        let (mut left_alone, mut tried) = (LeftAlone::default(), Vec::new());
+        let (mut skipped, mut tried) = (SkippedFiles::default(), Vec::new());
         for second in 0..1_000 {
             let now = Duration::from_secs(second);
-            let waits = left_alone.wake(now, |_| true);
-            assert_eq!(waits, left_alone.has(id));
-            if !waits {
+            let in_backoff = skipped.expire(now, |_| true);
+            assert_eq!(in_backoff, skipped.has(id));
+            if !in_backoff {
                 tried.push(second);
-                left_alone.failed(id, now);
+                skipped.back_off(id, now);
             }
         }
         assert_eq!(tried, [0, 1, 6, 16, 36, 76, 156, 316, 616, 916]);

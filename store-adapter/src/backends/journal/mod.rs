@@ -115,32 +115,32 @@ pub struct JournalCounters {
     /// Bytes reclaimed by rewriting and deleting journal files.
     pub freed_bytes: AtomicU64,
     /// Paths of the journal files in which corruption was found.
-    damaged: Mutex<BTreeSet<String>>,
+    corrupt: Mutex<BTreeSet<String>>,
 }
 
 /// Maximum number of corrupt files that are tracked.
-const DAMAGED_MAX: usize = 1000;
+const CORRUPT_MAX: usize = 1000;
 
 impl JournalCounters {
     /// Paths of the journal files in which corruption was found, up to 1,000.
     pub fn damaged_files(&self) -> Vec<String> {
-        self.damaged.lock().iter().cloned().collect()
+        self.corrupt.lock().iter().cloned().collect()
     }
 
     /// Whether a file is known to be corrupt.
-    fn is_damaged(&self, path: &str) -> bool {
-        self.damaged.lock().contains(path)
+    fn is_corrupt(&self, path: &str) -> bool {
+        self.corrupt.lock().contains(path)
     }
 
     /// Stops reporting a deleted file as corrupt.
-    fn unlinked(&self, path: &str) {
-        self.damaged.lock().remove(path);
+    fn clear_corrupt(&self, path: &str) {
+        self.corrupt.lock().remove(path);
     }
 
     /// Records a corrupt file. Returns false if it was already recorded or the list is full.
-    fn damaged(&self, path: &str) -> bool {
-        let mut damaged = self.damaged.lock();
-        damaged.len() < DAMAGED_MAX && damaged.insert(path.to_owned())
+    fn mark_corrupt(&self, path: &str) -> bool {
+        let mut corrupt = self.corrupt.lock();
+        corrupt.len() < CORRUPT_MAX && corrupt.insert(path.to_owned())
     }
 }
 

@@ -17,7 +17,7 @@ use super::{owned_error, volume_error};
 use crate::ids::ShardId;
 use crate::store::StoreError;
 use crate::volume::owned::{Claim, OwnedError};
-use crate::volume::sum::{check_sum, with_sum};
+use crate::volume::sum::{verify_checksum, with_checksum};
 use crate::volume::{Volume, VolumePath};
 
 /// Maximum size of `newest.json` on read, in bytes.
@@ -34,14 +34,14 @@ fn newest_path(shard: ShardId) -> VolumePath {
 }
 
 /// Durably records `id` as the newest file. That file must already be durable.
-pub(crate) async fn witness(claim: &Claim, id: FileId) -> Result<(), OwnedError> {
+pub(crate) async fn record(claim: &Claim, id: FileId) -> Result<(), OwnedError> {
     let path = newest_path(id.shard);
     let file = id.name();
     let json = serde_json::to_vec(&Newest { file }).map_err(|error| OwnedError::Damaged {
         path: path.to_string(),
         why: error.to_string(),
     })?;
-    claim.replace(&path, with_sum(&json)).await
+    claim.replace(&path, with_checksum(&json)).await
 }
 
 /// Returns the file that `newest.json` names, if any. Rejects the whole shard if that file is
@@ -49,7 +49,7 @@ pub(crate) async fn witness(claim: &Claim, id: FileId) -> Result<(), OwnedError>
 ///
 /// `base` is the file where replay starts. If it is later than the named file, the shard is
 /// accepted: its checkpoint reveals lost batches as offset gaps.
-pub(crate) async fn refuse_missing(
+pub(crate) async fn reject_missing(
     claim: &Claim,
     shard: ShardId,
     sources: &[Source],
@@ -57,11 +57,11 @@ pub(crate) async fn refuse_missing(
 ) -> Result<Option<FileId>, StoreError> {
     let bytes = claim.read(&newest_path(shard), LEN_MAX).await;
     let bytes = bytes.map_err(|error| owned_error(&error))?;
-    judge(bytes, shard, sources, base).await
+    validate(bytes, shard, sources, base).await
 }
 
-/// Like [`refuse_missing`], for a read-only caller that has no claim.
-pub(crate) async fn refuse_missing_of(
+/// Like [`reject_missing`], for a read-only caller that has no claim.
+pub(crate) async fn reject_missing_offline(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
     sources: &[Source],
@@ -71,10 +71,10 @@ pub(crate) async fn refuse_missing_of(
         Err(error) if error.is_not_found() => None,
         bytes => Some(bytes.map_err(|error| volume_error(&error))?),
     };
-    judge(bytes, shard, sources, base).await
+    validate(bytes, shard, sources, base).await
 }
 
-async fn judge(
+async fn validate(
     bytes: Option<Bytes>,
     shard: ShardId,
     sources: &[Source],
@@ -89,7 +89,7 @@ async fn judge(
         path: target.to_string(),
         why,
     };
-    check_sum(&bytes).map_err(|error| corrupt(error.to_string()))?;
+    verify_checksum(&bytes).map_err(|error| corrupt(error.to_string()))?;
     let newest: Newest = serde_json::from_slice(&bytes).map_err(|e| corrupt(e.to_string()))?;
     if newest.file.is_empty() {
         return Ok(None);
@@ -101,12 +101,12 @@ async fn judge(
         )));
     };
     let found = sources.iter().find(|source| source.id == id);
-    let there = found.is_some_and(|source| !source.is_unused());
-    if there || base.is_some_and(|base| base > id) {
+    let exists = found.is_some_and(|source| !source.is_unused());
+    if exists || base.is_some_and(|base| base > id) {
         return Ok(Some(id));
     }
     if let Some(source) = found {
-        source.refuse_damaged_header().await?;
+        source.reject_corrupt_header().await?;
     }
     Err(StoreError::Corrupt {
         path: path(id).to_string(),
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_has_its_documented_form() {
+    fn newest_json_has_the_documented_format() {
         let json = br#"{"file":"4.9-2.log"}"#;
         let newest: Newest = serde_json::from_slice(json).unwrap();
         assert_eq!(newest.file, "4.9-2.log");

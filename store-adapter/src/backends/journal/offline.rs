@@ -10,14 +10,14 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use super::asked::Rewrites;
+use super::asked::CompactionQueue;
 use super::extents::{LogIndex, Segment};
 use super::file::FileId;
 use super::files::{Files, path, shard_dir};
 use super::index::MemoryIndex;
 use super::queue::Queue;
-use super::read::Read;
-use super::reader::{self, Range};
+use super::read::FileScan;
+use super::reader::{self, ReadRange};
 use super::recovery::{SEALS_MAX, decode_seals, index_logs, list, seals_path};
 use super::scan::{Scanner, Step};
 use super::shard::{Log, Shard};
@@ -25,7 +25,7 @@ use super::sources::{open_sources, read_source};
 use super::table::{Replay, Table};
 use super::{JournalCounters, base, newest, volume_error};
 use crate::ids::{LeaderEpoch, LogId, ShardId};
-use crate::store::{Bounds, Passed, StoreError, StoredBatch};
+use crate::store::{Bounds, FetchedBatch, StoreError, StoredBatch};
 use crate::volume::{Volume, VolumePath};
 
 /// Maximum bytes per read when iterating over a log.
@@ -85,7 +85,7 @@ pub struct OfflineShard {
     volume: Arc<dyn Volume>,
     files: Files,
     logs: BTreeMap<LogId, (Arc<Log>, OfflineLog)>,
-    found: Vec<(FileId, OfflineFile)>,
+    file_reports: Vec<(FileId, OfflineFile)>,
 }
 
 /// The shards of a volume, in order.
@@ -116,7 +116,7 @@ impl OfflineShard {
     /// If recovery would reject the shard.
     pub async fn read(volume: Arc<dyn Volume>, shard: ShardId) -> Result<Self, StoreError> {
         #[cfg(feature = "sled")]
-        crate::backends::kv::refuse_kv(&volume, shard).await?;
+        crate::backends::kv::reject_kv_layout(&volume, shard).await?;
         let index: Arc<MemoryIndex> = Arc::default();
         let counters = Arc::new(JournalCounters::default());
         let files = Files::new(Arc::clone(&volume), index, counters);
@@ -124,26 +124,27 @@ impl OfflineShard {
         let seals = read_seals(&volume, shard).await?;
         let sources = open_sources(&volume, &ids, &seals, &BTreeMap::new()).await?;
         let base = base::find(&sources, None).await?;
-        let witness = newest::refuse_missing_of(&volume, shard, &sources, base.file).await?;
-        base::refuse_rewritten(&sources, &base, witness)?;
+        let newest_file =
+            newest::reject_missing_offline(&volume, shard, &sources, base.file).await?;
+        base::reject_rewritten(&sources, &base, newest_file)?;
         let mut replay = Replay::new();
-        let mut reads = Vec::new();
+        let mut scans = Vec::new();
         let mut indexes = BTreeMap::new();
         for source in &sources {
-            let orphan = base.outdates(source);
+            let orphan = base.supersedes(source);
             if source.is_unused() || (orphan && !source.is_inherited()) {
                 if !orphan {
-                    source.refuse_damaged_header().await?;
+                    source.reject_corrupt_header().await?;
                 }
                 continue;
             }
             let replay = base.replays(source).then_some(&mut replay);
-            let mut read = read_source(source, replay, None, files.local()).await?;
-            read.settle(&files, &mut indexes);
-            reads.push(read);
+            let mut scan = read_source(source, replay, None, files.local()).await?;
+            scan.register(&files, &mut indexes);
+            scans.push(scan);
         }
         let table = replay.finish();
-        Ok(Self::of(volume, shard, files, table, reads, indexes))
+        Ok(Self::of(volume, shard, files, table, scans, indexes))
     }
 
     /// Builds the readers' per-log state from the files that were read.
@@ -152,22 +153,22 @@ impl OfflineShard {
         shard: ShardId,
         files: Files,
         mut table: Table,
-        reads: Vec<Read>,
+        scans: Vec<FileScan>,
         mut indexes: BTreeMap<LogId, LogIndex>,
     ) -> Self {
-        let refs = index_logs(shard, &mut table, &reads, &mut indexes);
+        let refs = index_logs(shard, &mut table, &scans, &mut indexes);
         let closed = Arc::new(Shard {
             id: shard,
             queue: Queue::new(0),
-            rewrites: Rewrites::default(),
+            compactions: CompactionQueue::default(),
         });
         let mut logs = BTreeMap::new();
-        let mut needed: BTreeMap<FileId, u64> = BTreeMap::new();
+        let mut live: BTreeMap<FileId, u64> = BTreeMap::new();
         for (id, entry) in table {
             let index = indexes.remove(&id).unwrap_or_default();
             let start = entry.bounds.start;
             for segment in index.sealed.iter() {
-                *needed.entry(segment.file).or_default() += segment.bytes_from(start);
+                *live.entry(segment.file).or_default() += segment.bytes_from(start);
             }
             let found = OfflineLog {
                 id,
@@ -176,7 +177,7 @@ impl OfflineShard {
                 epoch: entry.epoch,
                 last_epoch: entry.last_epoch,
                 bytes: index.bytes_from(start),
-                damaged: entry.damaged.clone(),
+                damaged: entry.corruption.clone(),
             };
             let log = Log {
                 id,
@@ -185,29 +186,29 @@ impl OfflineShard {
                 bounds: watch::Sender::new(entry.bounds),
                 index: RwLock::new(index),
                 // Allow reading the rest of a corrupt log, since each batch has its own checksum.
-                damaged: None,
+                corruption: None,
             };
             logs.insert(id, (Arc::new(log), found));
         }
-        let mut found = Vec::new();
-        for read in reads {
+        let mut file_reports = Vec::new();
+        for scan in scans {
             let file = OfflineFile {
-                path: path(read.id).to_string(),
-                bytes: read.closed.len,
-                footer: read.closed.footer,
-                needed: needed.get(&read.id).copied().unwrap_or(0),
-                logs: refs.get(&read.id).copied().unwrap_or(0),
-                torn_bytes: read.torn_bytes,
-                damaged: read.damaged,
+                path: path(scan.id).to_string(),
+                bytes: scan.closed.len,
+                footer: scan.closed.footer,
+                needed: live.get(&scan.id).copied().unwrap_or(0),
+                logs: refs.get(&scan.id).copied().unwrap_or(0),
+                torn_bytes: scan.torn_bytes,
+                damaged: scan.corrupt,
             };
-            found.push((read.id, file));
+            file_reports.push((scan.id, file));
         }
         Self {
             shard,
             volume,
             files,
             logs,
-            found,
+            file_reports,
         }
     }
 
@@ -223,7 +224,7 @@ impl OfflineShard {
 
     /// Its files, in order.
     pub fn files(&self) -> impl Iterator<Item = &OfflineFile> {
-        self.found.iter().map(|(_, file)| file)
+        self.file_reports.iter().map(|(_, file)| file)
     }
 
     /// A log's part of each file: path, first and last offset, bytes, largest timestamp (ms).
@@ -246,22 +247,27 @@ impl OfflineShard {
     /// The same as [`crate::store::LogStore::read`].
     pub async fn batches(&self, id: LogId, from: i64) -> Result<Vec<StoredBatch>, StoreError> {
         let (log, _) = self.logs.get(&id).ok_or(StoreError::NotFound)?;
-        let range = Range {
+        let range = ReadRange {
             from,
             max_bytes: READ_BYTES,
             upto: i64::MAX,
-            within: false,
-            passes: None,
+            strict: false,
+            zero_copy: None,
         };
         let read = reader::read(&self.files, log, range).await?;
-        Ok(read.into_iter().filter_map(Passed::read).collect())
+        Ok(read.into_iter().filter_map(FetchedBatch::read).collect())
     }
 
     /// Where to resume after an unreadable batch at `offset`: the base offset of the next intact
     /// batch, if there is one.
-    pub async fn behind(&self, id: LogId, offset: i64) -> Option<i64> {
+    pub async fn next_intact_offset(&self, id: LogId, offset: i64) -> Option<i64> {
         let (log, _) = self.logs.get(&id)?;
-        reader::behind(&self.files, log, offset).await
+        reader::next_intact_offset(&self.files, log, offset).await
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn behind(&self, id: LogId, offset: i64) -> Option<i64> {
+        self.next_intact_offset(id, offset).await
     }
 
     /// Reports corrupt logs and files. With `deep`, also verifies every byte of every file and
@@ -273,14 +279,14 @@ impl OfflineShard {
                 findings.push(finding(&log.name, log.id, error));
             }
         }
-        for (_, file) in self.found.iter().filter(|(_, file)| file.damaged) {
+        for (_, file) in self.file_reports.iter().filter(|(_, file)| file.damaged) {
             findings.push(Finding {
                 path: file.path.clone(),
                 what: "the file contains corrupt data".to_owned(),
             });
         }
         if deep {
-            for (id, file) in &self.found {
+            for (id, file) in &self.file_reports {
                 self.check_file(*id, file, &mut findings).await;
             }
             for (_, log) in self.logs.values().filter(|(_, log)| log.damaged.is_none()) {
@@ -295,14 +301,14 @@ impl OfflineShard {
         let read = async {
             let open = self.volume.open(&path(id)).await?;
             let mut scanner = Scanner::new(&*open, id.seed(), file.bytes, true);
-            let mut damage = Vec::new();
-            while let Step::Round(round) = scanner.next().await? {
-                damage.extend(round.damaged_at);
+            let mut corrupt_at = Vec::new();
+            while let Step::Commit(commit) = scanner.next().await? {
+                corrupt_at.extend(commit.corrupt_at);
             }
-            Ok::<_, crate::volume::VolumeError>(damage)
+            Ok::<_, crate::volume::VolumeError>(corrupt_at)
         };
         match read.await {
-            Ok(damage) => findings.extend(damage.into_iter().map(|at| Finding {
+            Ok(corrupt_at) => findings.extend(corrupt_at.into_iter().map(|at| Finding {
                 path: file.path.clone(),
                 what: format!("corrupt data at byte {at}"),
             })),

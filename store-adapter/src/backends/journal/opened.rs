@@ -18,18 +18,18 @@ use crate::volume::{FileRange, VolumeFile};
 
 /// Minimum batch size for zero-copy, in bytes. Reading and copying a smaller batch costs no more
 /// than the system call that would send it.
-pub(crate) const PASSED_MIN: usize = 32 * 1024;
+pub(crate) const ZERO_COPY_BATCH_MIN: usize = 32 * 1024;
 /// Minimum total size of consecutive batches for zero-copy, in bytes. Reading less is faster than
 /// handing the send to another thread.
-pub(crate) const RUN_MIN: usize = 256 * 1024;
+pub(crate) const ZERO_COPY_RUN_MIN: usize = 256 * 1024;
 /// How long a mark stays valid.
-const TRUSTED: Duration = Duration::from_mins(1);
+const MARK_TTL: Duration = Duration::from_mins(1);
 /// Maximum marks per file, at about 80 bytes each. One more clears them all.
 const MARKS_MAX: usize = 4096;
 
 /// An open file. Its marks are dropped when it is closed.
 #[derive(Debug)]
-pub(crate) struct Opened {
+pub(crate) struct OpenFile {
     pub(crate) file: Arc<dyn VolumeFile>,
     /// Keyed by frame position.
     marks: Mutex<BTreeMap<u64, Mark>>,
@@ -50,7 +50,7 @@ pub(crate) struct Mark {
 impl Mark {
     /// The mark for a frame verified at `at`; `None` unless it is a batch that suits zero-copy.
     pub(crate) fn of(frame: &Frame, at: Duration) -> Option<Self> {
-        let large = frame.kind == Kind::Append && frame.payload_len as usize >= PASSED_MIN;
+        let large = frame.kind == Kind::Append && frame.payload_len as usize >= ZERO_COPY_BATCH_MIN;
         large.then(|| Self {
             log: frame.log,
             base: frame.base,
@@ -61,20 +61,20 @@ impl Mark {
     }
 }
 
-impl Opened {
+impl OpenFile {
     pub(crate) fn new(file: Arc<dyn VolumeFile>) -> Self {
         let marks = Mutex::default();
         Self { file, marks }
     }
 
     /// Records verified frames by position. Does nothing if the file does not support zero-copy.
-    pub(crate) fn mark(&self, right: impl IntoIterator<Item = (u64, Mark)>) {
-        let mut right = right.into_iter().peekable();
-        if right.peek().is_none() || self.file.range(0, 0).is_none() {
+    pub(crate) fn mark(&self, verified: impl IntoIterator<Item = (u64, Mark)>) {
+        let mut verified = verified.into_iter().peekable();
+        if verified.peek().is_none() || self.file.range(0, 0).is_none() {
             return;
         }
         let mut marks = self.marks.lock();
-        for (position, mark) in right {
+        for (position, mark) in verified {
             if marks.len() >= MARKS_MAX {
                 marks.clear();
             }
@@ -83,24 +83,29 @@ impl Opened {
     }
 
     /// Clears all marks after a failed write or sync, which leaves the file's content uncertain.
-    pub(crate) fn distrust(&self) {
+    pub(crate) fn clear_marks(&self) {
         self.marks.lock().clear();
     }
 
     /// The file range of the batch, if `extent` is exactly one frame of `log` with a valid mark.
-    pub(crate) fn trusted(&self, log: LogId, extent: &Extent, now: Duration) -> Option<FileRange> {
-        if (extent.span as usize) < PASSED_MIN {
+    pub(crate) fn verified_range(
+        &self,
+        log: LogId,
+        extent: &Extent,
+        now: Duration,
+    ) -> Option<FileRange> {
+        if (extent.span as usize) < ZERO_COPY_BATCH_MIN {
             return None;
         }
         let mark = *self.marks.lock().get(&extent.position)?;
-        let wanted = Mark {
+        let expected = Mark {
             log,
             base: extent.base,
             last: extent.last,
             len: extent.span,
             at: mark.at,
         };
-        if mark != wanted || now.saturating_sub(mark.at) > TRUSTED {
+        if mark != expected || now.saturating_sub(mark.at) > MARK_TTL {
             return None;
         }
         let header = FRAME_HEADER_LEN as u64;
@@ -140,27 +145,27 @@ mod tests {
         }
     }
 
-    fn opened(dir: &std::path::Path, name: &str) -> Opened {
+    fn opened(dir: &std::path::Path, name: &str) -> OpenFile {
         let volume = PosixVolume::open(dir).unwrap();
         let path = VolumePath::root().join(name);
-        Opened::new(block_on(volume.create_new(&path)).unwrap())
+        OpenFile::new(block_on(volume.create_new(&path)).unwrap())
     }
 
     #[test]
-    fn a_mark_is_of_one_frame_and_for_a_minute() {
+    fn mark_covers_one_frame_and_expires_after_a_minute() {
         let dir = tempfile::tempdir().unwrap();
         let opened = opened(dir.path(), "a");
         let at = Duration::from_secs;
-        assert_eq!(opened.trusted(LOG, &EXTENT, at(100)), None);
+        assert_eq!(opened.verified_range(LOG, &EXTENT, at(100)), None);
         opened.mark([(128, mark())]);
-        let range = opened.trusted(LOG, &EXTENT, at(160)).unwrap();
+        let range = opened.verified_range(LOG, &EXTENT, at(160)).unwrap();
         assert_eq!(Some(range), opened.file.range(192, 40_000));
-        assert_eq!(opened.trusted(LOG, &EXTENT, at(161)), None);
+        assert_eq!(opened.verified_range(LOG, &EXTENT, at(161)), None);
         let other = LogId {
             partition: 4,
             ..LOG
         };
-        assert_eq!(opened.trusted(other, &EXTENT, at(101)), None);
+        assert_eq!(opened.verified_range(other, &EXTENT, at(101)), None);
         for extent in [
             Extent {
                 position: 129,
@@ -173,7 +178,11 @@ mod tests {
                 ..EXTENT
             },
         ] {
-            assert_eq!(opened.trusted(LOG, &extent, at(101)), None, "{extent:?}");
+            assert_eq!(
+                opened.verified_range(LOG, &extent, at(101)),
+                None,
+                "{extent:?}"
+            );
         }
     }
 
@@ -188,7 +197,7 @@ mod tests {
         }
         opened.mark(all.map(|position| (position, mark())));
         assert!(opened.marks.lock().len() <= MARKS_MAX);
-        opened.distrust();
+        opened.clear_marks();
         assert_eq!(opened.marks.lock().len(), 0);
     }
 }

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::extents::{Extent, FileIndex};
 use super::file::{FILE_HEADER_LEN, FileHeader, FileId};
 use super::files::{journal_dir, path};
-use super::recovery::begin_file;
+use super::recovery::init_file;
 use super::round::footer;
 use super::table::{Entry, Table};
 use super::{JournalConfig, JournalStore, MemoryIndex, OfflineShard};
@@ -29,10 +29,10 @@ const EXTENTS: i64 = 20_000;
 /// The memory that the indexes of all files would take together, in KiB.
 const INDEXES_KIB: u64 = FILES * EXTENTS.unsigned_abs() * 40 / 1024;
 /// Set in the child process: `offline` or `store`, and the directory to recover.
-const VARIABLE: &str = "FENCEPOST_OPENING_CHILD";
+const CHILD_ENV: &str = "FENCEPOST_OPENING_CHILD";
 
 /// Writes journal files that have no batches but large footer indexes.
-fn write(dir: &Path) {
+fn write_journal(dir: &Path) {
     let volume: Arc<dyn Volume> = Arc::new(PosixVolume::open(dir).unwrap());
     let header = |seq| FileHeader {
         id: FileId {
@@ -75,12 +75,12 @@ fn write(dir: &Path) {
         table.insert(LOG, entry);
         let last = header(FILES);
         let file = volume.create_new(&path(last.id)).await.unwrap();
-        begin_file(&volume, &file, last, &table).await.unwrap();
+        init_file(&volume, &file, last, &table).await.unwrap();
     });
 }
 
 /// Reads a field of `/proc/self/status`, in KiB.
-fn status(name: &str) -> u64 {
+fn proc_status_kib(name: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix(name));
     let kib = line.unwrap().trim().trim_end_matches("kB").trim();
@@ -88,8 +88,8 @@ fn status(name: &str) -> u64 {
 }
 
 /// Recovers the shard in `dir`, and prints the peak growth of resident memory.
-fn open(how: &str, dir: &Path) {
-    let before = status("VmRSS:");
+fn measure_recovery(how: &str, dir: &Path) {
+    let before = proc_status_kib("VmRSS:");
     let volume: Arc<dyn Volume> = Arc::new(PosixVolume::open(dir).unwrap());
     if how == "offline" {
         let shard = block_on(OfflineShard::read(volume, SHARD)).unwrap();
@@ -106,27 +106,30 @@ fn open(how: &str, dir: &Path) {
             store.close().await.unwrap();
         });
     }
-    println!("\ntook {} KiB", status("VmHWM:").saturating_sub(before));
+    println!(
+        "\ntook {} KiB",
+        proc_status_kib("VmHWM:").saturating_sub(before)
+    );
 }
 
 #[test]
-fn an_opening_does_not_hold_the_indexes_of_all_files() {
-    if let Ok(told) = std::env::var(VARIABLE) {
-        let (how, dir) = told.split_once(' ').unwrap();
-        return open(how, Path::new(dir));
+fn recovery_does_not_keep_every_file_index_in_memory() {
+    if let Ok(args) = std::env::var(CHILD_ENV) {
+        let (how, dir) = args.split_once(' ').unwrap();
+        return measure_recovery(how, Path::new(dir));
     }
     let dir = tempfile::tempdir().unwrap();
-    write(dir.path());
+    write_journal(dir.path());
     for how in ["offline", "store"] {
         let test = std::thread::current();
         let child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", test.name().unwrap()])
             .arg("--nocapture")
-            .env(VARIABLE, format!("{how} {}", dir.path().display()))
+            .env(CHILD_ENV, format!("{how} {}", dir.path().display()))
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&child.stdout).into_owned();
-        let took = said.lines().find_map(|line| line.strip_prefix("took "));
+        let stdout = String::from_utf8_lossy(&child.stdout).into_owned();
+        let took = stdout.lines().find_map(|line| line.strip_prefix("took "));
         let kib = took.and_then(|took| took.strip_suffix(" KiB")?.parse::<u64>().ok());
         assert!(child.status.success() && kib.is_some(), "{child:?}");
         println!("{how}: {kib:?} KiB of {INDEXES_KIB}");

@@ -7,14 +7,14 @@ use crate::ids::{LeaderEpoch, LogId};
 
 /// The payload of a commit frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Round {
+pub(crate) struct CommitPayload {
     /// CRC-32C of the checksums of the group commit's frames.
     pub(crate) crc: u32,
     /// Each log in the group commit with its end offset, sorted by log ID.
     pub(crate) ends: Vec<(LogId, i64)>,
 }
 
-impl Round {
+impl CommitPayload {
     /// The payload's bytes.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(4 + self.ends.len() * 28);
@@ -49,7 +49,7 @@ pub(crate) struct CatalogueEntry {
     pub(crate) log: LogId,
     /// Log sequence number (LSN) of its create frame. Earlier frames belong to a deleted log with
     /// the same ID.
-    pub(crate) birth: u64,
+    pub(crate) create_lsn: u64,
     /// Log start offset.
     pub(crate) start: i64,
     /// Log end offset.
@@ -59,7 +59,7 @@ pub(crate) struct CatalogueEntry {
     /// The leader epoch of its last batch.
     pub(crate) last_epoch: Option<LeaderEpoch>,
     /// Whether the log was found corrupt.
-    pub(crate) damaged: bool,
+    pub(crate) corrupt: bool,
     /// The topic's name.
     pub(crate) name: String,
 }
@@ -68,12 +68,12 @@ impl CatalogueEntry {
     /// Appends the entry to `out`.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         put_log(out, self.log);
-        out.put_u64(self.birth);
+        out.put_u64(self.create_lsn);
         out.put_i64(self.start);
         out.put_i64(self.end);
         out.put_i64(self.epoch.map_or(-1, |epoch| i64::from(epoch.0)));
         out.put_i64(self.last_epoch.map_or(-1, |epoch| i64::from(epoch.0)));
-        out.put_u8(u8::from(self.damaged));
+        out.put_u8(u8::from(self.corrupt));
         let name = self.name.as_bytes();
         let len = u16::try_from(name.len()).unwrap_or(u16::MAX);
         out.put_u16(len);
@@ -83,23 +83,23 @@ impl CatalogueEntry {
     /// Reads one entry and advances `bytes` past it.
     pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let log = get_log(bytes)?;
-        let birth = bytes.try_get_u64().ok()?;
+        let create_lsn = bytes.try_get_u64().ok()?;
         let start = bytes.try_get_i64().ok()?;
         let end = bytes.try_get_i64().ok()?;
         let epoch = get_epoch(bytes).ok()?;
         let last_epoch = get_epoch(bytes).ok()?;
-        let damaged = bytes.try_get_u8().ok()? != 0;
+        let corrupt = bytes.try_get_u8().ok()? != 0;
         let len = usize::from(bytes.try_get_u16().ok()?);
         let (name, rest) = bytes.split_at_checked(len)?;
         *bytes = rest;
         Some(Self {
             log,
-            birth,
+            create_lsn,
             start,
             end,
             epoch,
             last_epoch,
-            damaged,
+            corrupt,
             name: std::str::from_utf8(name).ok()?.to_owned(),
         })
     }

@@ -1,8 +1,8 @@
 //! Lists a log's offset ranges with their sizes and timestamps, for retention decisions.
 
-use super::extents::{Extent, Place, from_offset};
+use super::extents::{Extent, Location, from_offset};
 use super::files::Files;
-use super::reader::{RETRIES_MAX, bounds_for, has_gone, index_of, missing};
+use super::reader::{RETRIES_MAX, bounds_for, index_of, is_deleted, missing};
 use super::shard::Log;
 use crate::store::{Piece, StoreError};
 
@@ -17,20 +17,20 @@ pub(crate) async fn pieces(
     min_bytes: u64,
 ) -> Result<Vec<Piece>, StoreError> {
     let bounds = bounds_for(log, from)?;
-    let mut found = Found {
+    let mut list = PieceList {
         pieces: Vec::new(),
         bytes: 0,
         next: from,
     };
     let mut retries = 0;
-    while found.next < bounds.end && (found.pieces.is_empty() || found.bytes < min_bytes) {
-        let before = found.next;
-        let place = log.index.read().locate(found.next, EXTENTS_MAX);
-        match &place {
-            Some(Place::Active(_, extents)) => found.take(extents, min_bytes),
-            Some(Place::Sealed(segment)) => {
+    while list.next < bounds.end && (list.pieces.is_empty() || list.bytes < min_bytes) {
+        let before = list.next;
+        let location = log.index.read().locate(list.next, EXTENTS_MAX);
+        match &location {
+            Some(Location::Active(_, extents)) => list.extend(extents, min_bytes),
+            Some(Location::Sealed(segment)) => {
                 let index = match index_of(files, segment.file).await {
-                    Err(_) if retries < RETRIES_MAX && has_gone(files, place.as_ref()) => {
+                    Err(_) if retries < RETRIES_MAX && is_deleted(files, location.as_ref()) => {
                         bounds_for(log, from)?;
                         retries += 1;
                         continue;
@@ -38,27 +38,27 @@ pub(crate) async fn pieces(
                     index => index?.1,
                 };
                 let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
-                found.take(from_offset(extents, found.next), min_bytes);
+                list.extend(from_offset(extents, list.next), min_bytes);
             }
             None => {}
         }
-        if found.next == before {
+        if list.next == before {
             // The log start offset may have advanced meanwhile, which is not corruption.
             bounds_for(log, from)?;
-            return Err(missing(log, found.next));
+            return Err(missing(log, list.next));
         }
     }
-    Ok(found.pieces)
+    Ok(list.pieces)
 }
 
-struct Found {
+struct PieceList {
     pieces: Vec<Piece>,
     bytes: u64,
     next: i64,
 }
 
-impl Found {
-    fn take(&mut self, extents: &[Extent], min_bytes: u64) {
+impl PieceList {
+    fn extend(&mut self, extents: &[Extent], min_bytes: u64) {
         for extent in extents {
             if !self.pieces.is_empty() && self.bytes >= min_bytes {
                 return;

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, oneshot};
 use uuid::Uuid;
 
 use super::file::FileId;
-use super::join::Joined;
+use super::join::MergeResult;
 use crate::ids::{LeaderEpoch, LogId};
 use crate::store::{LogState, Op, StoreError};
 
@@ -38,9 +38,9 @@ pub(crate) enum Command {
     /// Close the current file and start the next one.
     Roll(Reply<()>),
     /// Take a reference on a closed file, so that it is not deleted during a merge.
-    Keep(FileId, Reply<()>),
+    Retain(FileId, Reply<()>),
     /// Release that reference and apply the merge's result.
-    Join(Joined, Reply<()>),
+    ApplyMerge(MergeResult, Reply<()>),
     /// Finish the earlier commands and close the shard.
     Close(Reply<()>),
 }
@@ -71,40 +71,40 @@ impl Command {
     }
 
     /// Whether the command runs on its own, outside a group commit.
-    pub(crate) fn comes_alone(&self) -> bool {
+    pub(crate) fn runs_alone(&self) -> bool {
         match self {
             #[cfg(feature = "sled")]
             Self::Replace(..) => true,
-            Self::Close(_) | Self::Roll(_) | Self::Keep(..) | Self::Join(..) => true,
+            Self::Close(_) | Self::Roll(_) | Self::Retain(..) | Self::ApplyMerge(..) => true,
             _ => false,
         }
     }
 
     /// Whether the command is accepted even if the queue is full. At most one of each is pending,
     /// and the shard cannot make progress without it.
-    fn is_never_too_much(&self) -> bool {
-        matches!(self, Self::Close(_) | Self::Join(..))
+    fn bypasses_limit(&self) -> bool {
+        matches!(self, Self::Close(_) | Self::ApplyMerge(..))
     }
 
     /// Rejects the command with `error`.
-    pub(crate) fn refuse(self, error: StoreError) {
+    pub(crate) fn reject(self, error: StoreError) {
         match self {
             Self::Group(_, reply)
             | Self::Create(_, _, reply)
             | Self::Delete(_, reply)
             | Self::Roll(reply)
-            | Self::Keep(_, reply)
-            | Self::Join(_, reply)
-            | Self::Close(reply) => answer(reply, Err(error)),
+            | Self::Retain(_, reply)
+            | Self::ApplyMerge(_, reply)
+            | Self::Close(reply) => respond(reply, Err(error)),
             #[cfg(feature = "sled")]
-            Self::Replace(_, reply) => answer(reply, Err(error)),
-            Self::Acquire(_, _, reply) => answer(reply, Err(error)),
+            Self::Replace(_, reply) => respond(reply, Err(error)),
+            Self::Acquire(_, _, reply) => respond(reply, Err(error)),
         }
     }
 }
 
 /// Sends a result. It is harmless if the caller is no longer waiting.
-pub(crate) fn answer<T>(reply: Reply<T>, outcome: Result<T, StoreError>) {
+pub(crate) fn respond<T>(reply: Reply<T>, outcome: Result<T, StoreError>) {
     if reply.send(outcome).is_err() {
         tracing::trace!("result dropped; the caller is gone");
     }
@@ -154,9 +154,9 @@ impl Queue {
     /// Queues `command`, or rejects it immediately if the queue is full or closed.
     pub(crate) fn push(&self, command: Command) {
         let bytes = command.bytes();
-        let refused = {
+        let rejected = {
             let mut inner = self.inner.lock();
-            let full = inner.bytes >= self.max_bytes && !command.is_never_too_much();
+            let full = inner.bytes >= self.max_bytes && !command.bypasses_limit();
             match &inner.closed {
                 Some(error) => Some((command, error.clone())),
                 None if full => Some((
@@ -176,8 +176,8 @@ impl Queue {
                 }
             }
         };
-        match refused {
-            Some((command, error)) => command.refuse(error),
+        match rejected {
+            Some((command, error)) => command.reject(error),
             None => self.pushed.notify_one(),
         }
     }
@@ -216,7 +216,7 @@ impl Queue {
             std::mem::take(&mut inner.waiting)
         };
         for queued in waiting {
-            queued.command.refuse(error.clone());
+            queued.command.reject(error.clone());
         }
         self.pushed.notify_one();
     }
@@ -227,7 +227,7 @@ impl Inner {
         let mut taken = Vec::with_capacity(self.waiting.len().min(max_count));
         let mut bytes = 0;
         while taken.len() < max_count && bytes < max_bytes {
-            let alone = |queued: &Queued| queued.command.comes_alone();
+            let alone = |queued: &Queued| queued.command.runs_alone();
             if self.waiting.front().is_some_and(alone) && !taken.is_empty() {
                 break;
             }
@@ -259,11 +259,11 @@ mod tests {
     }
 
     #[test]
-    fn the_queue_refuses_when_it_is_full_and_takes_again_when_it_is_not() {
+    fn full_queue_rejects_commands_until_it_drains() {
         let queue = Queue::new(2 * COMMAND_BYTES);
         let mut waiting = vec![create(&queue), create(&queue)];
-        let refused = block_on(create(&queue)).unwrap();
-        assert!(matches!(refused, Err(StoreError::Unavailable(_))));
+        let rejected = block_on(create(&queue)).unwrap();
+        assert!(matches!(rejected, Err(StoreError::Unavailable(_))));
         assert_eq!(block_on(queue.take(1, usize::MAX)).len(), 1);
         waiting.push(create(&queue));
         let numbers: Vec<u64> = block_on(queue.take(9, usize::MAX))
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn closing_refuses_what_waits_and_what_comes() {
+    fn close_rejects_queued_and_later_commands() {
         let queue = Queue::new(1 << 20);
         let waiting = create(&queue);
         queue.close(&StoreError::Fenced);

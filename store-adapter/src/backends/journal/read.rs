@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 use super::extents::{FileIndex, LogIndex, Segment};
 use super::file::FileId;
-use super::files::{Closed, Files, journal_dir, path};
-use super::index::{Anchor, IndexStore, keep_file};
+use super::files::{ClosedFile, Files, journal_dir, path};
+use super::index::{Anchor, IndexStore, put_file_index};
 use super::keeper::apply;
 use crate::ids::{LogId, ShardId};
 use crate::store::StoreError;
 
 /// The state that recovery found in one file.
 #[derive(Debug)]
-pub(crate) struct Read {
+pub(crate) struct FileScan {
     /// The file's ID.
     pub(crate) id: FileId,
     /// The file's length and whether it has a footer, for readers.
-    pub(crate) closed: Closed,
+    pub(crate) closed: ClosedFile,
     /// The position at which the data ends, excluding the footer.
     pub(crate) data_end: u64,
     /// The log sequence number (LSN) at the end of the data.
@@ -25,27 +25,27 @@ pub(crate) struct Read {
     pub(super) first_lsn: u64,
     /// The byte range that may not be durable yet: the last group commit, or the footer.
     pub(crate) unsynced: Option<(u64, u64)>,
-    /// The positions of the file's batches. [`Read::settle`] takes this.
+    /// The positions of the file's batches. [`FileScan::register`] takes this.
     pub(super) index: FileIndex,
     /// Size in bytes of an incomplete write at the end of the file.
     pub(crate) torn_bytes: u64,
     /// The last commit frame, if the file has no footer and its index should be stored locally.
-    pub(super) keep: Option<Anchor>,
+    pub(super) index_anchor: Option<Anchor>,
     /// Whether the file is corrupt. A corrupt file is never deleted.
-    pub(crate) damaged: bool,
+    pub(crate) corrupt: bool,
 }
 
-impl Read {
+impl FileScan {
     /// Logs the corruption and marks the file. This alone takes no log offline.
-    pub(crate) fn found_damaged(&mut self, what: &str) {
+    pub(crate) fn mark_corrupt(&mut self, what: &str) {
         tracing::error!(path = %path(self.id), "journal file is corrupt: {what}");
-        self.damaged = true;
-        self.keep = None;
+        self.corrupt = true;
+        self.index_anchor = None;
     }
 
     /// Registers the file and its index with `files`, and adds a summary per log to `logs`. Only
     /// the summaries are certain to stay in memory, because the full indexes have no size bound.
-    pub(crate) fn settle(&mut self, files: &Files, logs: &mut BTreeMap<LogId, LogIndex>) {
+    pub(crate) fn register(&mut self, files: &Files, logs: &mut BTreeMap<LogId, LogIndex>) {
         let index = std::mem::take(&mut self.index);
         for (log, extents) in &index.logs {
             if let Some(segment) = Segment::of(self.id, extents) {
@@ -55,17 +55,23 @@ impl Read {
         files.add(self.id, self.closed, Some(index));
     }
 
-    /// Saves the index of a file without a footer in the local index. Call before [`Read::settle`].
-    pub(crate) fn keep_index(&self, local: &dyn IndexStore) {
-        if let Some(anchor) = self.keep {
-            apply(local, &[keep_file(self.id, anchor, &self.index)]);
+    /// Saves the index of a file without a footer in the local index. Call before
+    /// [`FileScan::register`].
+    pub(crate) fn save_index(&self, local: &dyn IndexStore) {
+        if let Some(anchor) = self.index_anchor {
+            apply(local, &[put_file_index(self.id, anchor, &self.index)]);
         }
     }
 }
 
 /// The error for a log with batches missing from `offset` on. It names the corrupt file that held
 /// them, or else the files on either side of the gap.
-pub(crate) fn hole(shard: ShardId, reads: &[Read], log: &LogIndex, offset: i64) -> StoreError {
+pub(crate) fn gap_error(
+    shard: ShardId,
+    scans: &[FileScan],
+    log: &LogIndex,
+    offset: i64,
+) -> StoreError {
     let is_before = |segment: &Segment| segment.base <= offset;
     let before = log
         .sealed
@@ -73,20 +79,20 @@ pub(crate) fn hole(shard: ShardId, reads: &[Read], log: &LogIndex, offset: i64) 
         .take_while(is_before)
         .last()
         .map(|it| it.file);
-    let behind = log
+    let after = log
         .sealed
         .iter()
         .find(|it| !is_before(it))
         .map(|it| it.file);
-    let is_around = |id: FileId| Some(id) >= before && behind.is_none_or(|behind| id <= behind);
+    let is_around = |id: FileId| Some(id) >= before && after.is_none_or(|after| id <= after);
     let why = format!("batches are missing starting at offset {offset}");
     let (path, why) =
-        if let Some(read) = reads.iter().find(|read| read.damaged && is_around(read.id)) {
-            (path(read.id), why)
+        if let Some(scan) = scans.iter().find(|scan| scan.corrupt && is_around(scan.id)) {
+            (path(scan.id), why)
         } else {
             let before = before.map_or_else(|| "the first".to_owned(), FileId::name);
-            let behind = behind.map_or_else(|| "the last".to_owned(), FileId::name);
-            let cause = format!("a journal file from {before} to {behind} is missing or truncated");
+            let after = after.map_or_else(|| "the last".to_owned(), FileId::name);
+            let cause = format!("a journal file from {before} to {after} is missing or truncated");
             (journal_dir(shard), format!("{why}: {cause}"))
         };
     StoreError::Corrupt {

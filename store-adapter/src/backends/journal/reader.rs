@@ -1,4 +1,5 @@
-//! Serves reads and timestamp lookups: finds extents in the index; [`Walk`] validates their frames.
+//! Serves reads and timestamp lookups: finds extents in the index; [`Extractor`] validates their
+//! frames.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,17 +8,17 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
 
-use super::ahead::{prepare, read_ahead};
-use super::extents::{Extent, FileIndex, Place, SPAN_MAX, from_offset};
+use super::ahead::{prefetch_next, read_ahead};
+use super::extents::{Extent, FileIndex, Location, SPAN_MAX, from_offset};
 use super::failing::read_error;
 use super::file::FileId;
 use super::files::{Files, path};
-use super::opened::Opened;
+use super::opened::OpenFile;
 use super::pieces::pieces;
-use super::queue::{Reply, answer};
+use super::queue::{Reply, respond};
 use super::shard::Log;
-use super::walk::{Taken, Walk};
-use crate::store::{Bounds, Passed, Piece, StoreError, StoredBatch};
+use super::walk::{Extractor, ReadState};
+use crate::store::{Bounds, FetchedBatch, Piece, StoreError, StoredBatch};
 
 /// Queue capacity of one reader task. When the queue is full, callers wait.
 pub(crate) const JOBS_MAX: usize = 256;
@@ -34,7 +35,7 @@ pub(crate) const RETRIES_MAX: u32 = 8;
 
 /// A range to read.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Range {
+pub(crate) struct ReadRange {
     /// The first offset to read.
     pub(crate) from: i64,
     /// Limit on the total size of the returned batches.
@@ -42,17 +43,17 @@ pub(crate) struct Range {
     /// The end offset, exclusive.
     pub(crate) upto: i64,
     /// Whether `max_bytes` applies even to the first batch.
-    pub(crate) within: bool,
+    pub(crate) strict: bool,
     /// The current time, if the batches are only forwarded to a client. Large batches that were
     /// recently CRC-checked are then returned as file ranges, without a read (`INV-S4`).
-    pub(crate) passes: Option<Duration>,
+    pub(crate) zero_copy: Option<Duration>,
 }
 
 /// A request to a reader task.
 #[derive(Debug)]
 pub(crate) enum Job {
     /// Reads the batches in a range.
-    Read(Arc<Log>, Range, Reply<Vec<Passed>>),
+    Read(Arc<Log>, ReadRange, Reply<Vec<FetchedBatch>>),
     /// Finds the first batch, from an offset on, that reaches a timestamp.
     Find(Arc<Log>, i64, i64, Reply<Option<StoredBatch>>),
     /// Lists pieces from an offset on, until they total the given number of bytes.
@@ -66,19 +67,23 @@ pub(crate) async fn run(files: Arc<Files>, mut jobs: mpsc::Receiver<Job>) {
             Job::Read(log, range, reply) => {
                 if !reply.is_closed() {
                     let read = read(&files, &log, range).await;
-                    let last = read.iter().flatten().next_back().map(Passed::last_offset);
-                    answer(reply, read);
-                    prepare(&files, &log, last, range.max_bytes);
+                    let last = read
+                        .iter()
+                        .flatten()
+                        .next_back()
+                        .map(FetchedBatch::last_offset);
+                    respond(reply, read);
+                    prefetch_next(&files, &log, last, range.max_bytes);
                 }
             }
             Job::Find(log, from, time, reply) => {
                 if !reply.is_closed() {
-                    answer(reply, find(&files, &log, from, time).await);
+                    respond(reply, find(&files, &log, from, time).await);
                 }
             }
             Job::Pieces(log, from, bytes, reply) => {
                 if !reply.is_closed() {
-                    answer(reply, pieces(&files, &log, from, bytes).await);
+                    respond(reply, pieces(&files, &log, from, bytes).await);
                 }
             }
         }
@@ -86,7 +91,7 @@ pub(crate) async fn run(files: Arc<Files>, mut jobs: mpsc::Receiver<Job>) {
 }
 
 /// Sends a job and waits for its outcome.
-pub(crate) async fn ask<T>(
+pub(crate) async fn request<T>(
     jobs: &mpsc::Sender<Job>,
     job: impl FnOnce(Reply<T>) -> Job,
 ) -> Result<T, StoreError> {
@@ -112,14 +117,14 @@ pub(crate) fn bounds_for(log: &Log, from: i64) -> Result<Bounds, StoreError> {
 pub(crate) async fn read(
     files: &Files,
     log: &Log,
-    range: Range,
-) -> Result<Vec<Passed>, StoreError> {
-    let mut taken = Taken::nothing(range, bounds_for(log, range.from)?);
-    while !taken.is_full() {
-        match read_more(files, log, &mut taken).await {
+    range: ReadRange,
+) -> Result<Vec<FetchedBatch>, StoreError> {
+    let mut state = ReadState::new(range, bounds_for(log, range.from)?);
+    while !state.is_full() {
+        match read_more(files, log, &mut state).await {
             Ok(()) => {}
             // Return the batches read before the error.
-            Err(_) if !taken.batches.is_empty() => break,
+            Err(_) if !state.batches.is_empty() => break,
             Err(error) => {
                 // The log start offset may have advanced meanwhile.
                 bounds_for(log, range.from)?;
@@ -127,115 +132,119 @@ pub(crate) async fn read(
             }
         }
     }
-    Ok(taken.batches)
+    Ok(state.batches)
 }
 
 /// The zero-copy fast path, which needs no reader task. Returns `None` unless the whole range can
 /// be returned as file ranges without disk access.
-pub(crate) fn pass(files: &Files, log: &Log, range: Range) -> Option<Vec<Passed>> {
-    range.passes?;
-    let mut taken = Taken::nothing(range, bounds_for(log, range.from).ok()?);
-    while !taken.is_full() {
-        let place = log.index.read().locate(taken.next, EXTENTS_MAX)?;
+pub(crate) fn try_zero_copy(
+    files: &Files,
+    log: &Log,
+    range: ReadRange,
+) -> Option<Vec<FetchedBatch>> {
+    range.zero_copy?;
+    let mut state = ReadState::new(range, bounds_for(log, range.from).ok()?);
+    while !state.is_full() {
+        let place = log.index.read().locate(state.next, EXTENTS_MAX)?;
         let index;
         let (file, extents) = match &place {
-            Place::Active(file, extents) => (*file, &extents[..]),
-            Place::Sealed(segment) => {
-                index = files.index_already(segment.file)?;
+            Location::Active(file, extents) => (*file, &extents[..]),
+            Location::Sealed(segment) => {
+                index = files.cached_index(segment.file)?;
                 let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
-                (segment.file, from_offset(extents, taken.next))
+                (segment.file, from_offset(extents, state.next))
             }
         };
-        let opened = files.open_already(file).ok()?;
-        if !taken.pass(log.id, &opened, extents) {
-            if !taken.leaves(extents.first()?) {
+        let opened = files.cached_handle(file).ok()?;
+        if !state.push_ranges(log.id, &opened, extents) {
+            if !state.is_too_large(extents.first()?) {
                 return None;
             }
             break;
         }
     }
-    Some(taken.batches)
+    Some(state.batches)
 }
 
-async fn read_more(files: &Files, log: &Log, taken: &mut Taken) -> Result<(), StoreError> {
-    let place = log.index.read().locate(taken.next, EXTENTS_MAX);
-    let outcome = read_place(files, log, taken, place.as_ref()).await;
-    if outcome.is_err() && taken.retries < RETRIES_MAX && has_gone(files, place.as_ref()) {
+async fn read_more(files: &Files, log: &Log, state: &mut ReadState) -> Result<(), StoreError> {
+    let place = log.index.read().locate(state.next, EXTENTS_MAX);
+    let outcome = read_from(files, log, state, place.as_ref()).await;
+    if outcome.is_err() && state.retries < RETRIES_MAX && is_deleted(files, place.as_ref()) {
         // The data was deleted or moved to another file meanwhile.
-        bounds_for(log, taken.next)?;
-        taken.retries += 1;
+        bounds_for(log, state.next)?;
+        state.retries += 1;
         return Ok(());
     }
     outcome
 }
 
 /// Whether `place` is in a closed file that has since been removed.
-pub(crate) fn has_gone(files: &Files, place: Option<&Place>) -> bool {
-    matches!(place, Some(Place::Sealed(segment)) if !files.has(segment.file))
+pub(crate) fn is_deleted(files: &Files, place: Option<&Location>) -> bool {
+    matches!(place, Some(Location::Sealed(segment)) if !files.has(segment.file))
 }
 
-async fn read_place(
+async fn read_from(
     files: &Files,
     log: &Log,
-    taken: &mut Taken,
-    place: Option<&Place>,
+    state: &mut ReadState,
+    place: Option<&Location>,
 ) -> Result<(), StoreError> {
     let index;
     let (file, version, extents) = match place {
-        Some(Place::Active(file, extents)) => (*file, 0, &extents[..]),
-        Some(Place::Sealed(segment)) if segment.base <= taken.next => {
+        Some(Location::Active(file, extents)) => (*file, 0, &extents[..]),
+        Some(Location::Sealed(segment)) if segment.base <= state.next => {
             let (version, found) = index_of(files, segment.file).await?;
             index = found;
             let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
-            (segment.file, version, from_offset(extents, taken.next))
+            (segment.file, version, from_offset(extents, state.next))
         }
-        _ => return Err(missing(log, taken.next)),
+        _ => return Err(missing(log, state.next)),
     };
-    let trusting = match taken.passes {
+    let handle = match state.zero_copy {
         Some(_) => Some(opened(files, file).await?),
         None => None,
     };
-    if let Some(opened) = &trusting
-        && taken.pass(log.id, opened, extents)
+    if let Some(opened) = &handle
+        && state.push_ranges(log.id, opened, extents)
     {
         return Ok(());
     }
-    let pays = |rest: &[Extent]| {
-        let trusting = trusting.as_ref();
-        trusting.is_some_and(|opened| taken.pays(log.id, opened, rest))
+    let zero_copy = |rest: &[Extent]| {
+        let handle = handle.as_ref();
+        handle.is_some_and(|opened| state.can_zero_copy(log.id, opened, rest))
     };
-    let (position, len) = match stretch(extents, taken, pays) {
-        Stretch::Read(position, len) => (position, len),
-        Stretch::TooMuch => {
-            taken.upto = taken.next;
+    let (position, len) = match plan_read(extents, state, zero_copy) {
+        ReadPlan::Read(position, len) => (position, len),
+        ReadPlan::OverLimit => {
+            state.upto = state.next;
             return Ok(());
         }
-        Stretch::Missing => return Err(missing(log, taken.next)),
+        ReadPlan::Missing => return Err(missing(log, state.next)),
     };
-    let before = (taken.next, taken.batches.len());
+    let before = (state.next, state.batches.len());
     let opened = opened(files, file).await?;
-    if matches!(place, Some(Place::Sealed(_))) {
-        read_ahead(&*opened.file, extents, taken);
+    if matches!(place, Some(Location::Sealed(_))) {
+        read_ahead(&*opened.file, extents, state);
     }
     let bytes = read_at(files, (file, &opened), position, len).await?;
-    Walk::new(log.id, file.seed(), position, &bytes).take(taken);
-    opened.mark(taken.found.drain(..));
+    Extractor::new(log.id, file.seed(), position, &bytes).extract(state);
+    opened.mark(state.marks.drain(..));
     let (before, count) = before;
-    let new = taken.batches.get_mut(count..).unwrap_or_default();
-    let_go(new, bytes.len());
-    if taken.next == before && !taken.is_full() {
+    let new = state.batches.get_mut(count..).unwrap_or_default();
+    copy_if_sparse(new, bytes.len());
+    if state.next == before && !state.is_full() {
         // A rewrite omits batches below the log start offset, which may have advanced.
-        bounds_for(log, taken.next)?;
+        bounds_for(log, state.next)?;
         if files.version(file) == (version, false) {
-            return Err(damaged(files, file, position, taken.next));
+            return Err(corrupt(files, file, position, state.next));
         }
         // The file was rewritten, so the batch has moved.
-        taken.retries += 1;
-        if taken.retries > RETRIES_MAX {
-            return Err(if files.is_unsure(file) {
-                damaged(files, file, position, taken.next)
+        state.retries += 1;
+        if state.retries > RETRIES_MAX {
+            return Err(if files.is_in_doubt(file) {
+                corrupt(files, file, position, state.next)
             } else {
-                moving(file)
+                rewriting(file)
             });
         }
     }
@@ -258,20 +267,20 @@ pub(crate) async fn index_of(
             return Ok((version, index));
         }
     }
-    Err(moving(file))
+    Err(rewriting(file))
 }
 
-fn moving(file: FileId) -> StoreError {
+fn rewriting(file: FileId) -> StoreError {
     StoreError::Unavailable(format!("{}: the file is being rewritten", path(file)))
 }
 
 /// Copies the batches out of the `len`-byte read buffer if they use less than half of it. Slices
 /// would pin the whole buffer, while callers account only for the batches' own bytes.
-fn let_go(batches: &mut [Passed], len: usize) {
-    fn read(passed: &mut Passed) -> Option<&mut Bytes> {
-        match passed {
-            Passed::Read(batch) => Some(&mut batch.bytes),
-            Passed::File { .. } => None,
+fn copy_if_sparse(batches: &mut [FetchedBatch], len: usize) {
+    fn read(batch: &mut FetchedBatch) -> Option<&mut Bytes> {
+        match batch {
+            FetchedBatch::Read(batch) => Some(&mut batch.bytes),
+            FetchedBatch::File { .. } => None,
         }
     }
     let used = batches.iter_mut().filter_map(read).map(|bytes| bytes.len());
@@ -290,24 +299,28 @@ fn let_go(batches: &mut [Passed], len: usize) {
 }
 
 /// The part of a file to read.
-enum Stretch {
+enum ReadPlan {
     /// Read at this position, with this length.
     Read(u64, usize),
     /// Read nothing, because the next batch exceeds the size limit.
-    TooMuch,
+    OverLimit,
     /// The index has no usable extent.
     Missing,
 }
 
 /// Chooses the byte range to read. It ends where `pays` finds extents that can be sent unread.
-fn stretch(extents: &[Extent], taken: &Taken, pays: impl Fn(&[Extent]) -> bool) -> Stretch {
+fn plan_read(
+    extents: &[Extent],
+    state: &ReadState,
+    zero_copy: impl Fn(&[Extent]) -> bool,
+) -> ReadPlan {
     let Some(first) = extents.first() else {
-        return Stretch::Missing;
+        return ReadPlan::Missing;
     };
-    if taken.leaves(first) {
-        return Stretch::TooMuch;
+    if state.is_too_large(first) {
+        return ReadPlan::OverLimit;
     }
-    let wanted = taken.max_bytes.saturating_sub(taken.bytes) as u64;
+    let wanted = state.max_bytes.saturating_sub(state.bytes) as u64;
     let wanted = wanted.clamp(READ_MIN, READ_MAX);
     let mut end = first.end();
     let mut own = u64::from(first.bytes);
@@ -317,19 +330,19 @@ fn stretch(extents: &[Extent], taken: &Taken, pays: impl Fn(&[Extent]) -> bool) 
         // An extent this large is a single batch, which is useful only if all of it fits.
         let useless = u64::from(extent.span) > SPAN_MAX && own_with > wanted;
         let enough = end - first.position >= wanted;
-        if far || useless || enough || extent.base >= taken.upto || pays(&extents[at..]) {
+        if far || useless || enough || extent.base >= state.upto || zero_copy(&extents[at..]) {
             break;
         }
         end = extent.end();
         own = own_with;
     }
     match usize::try_from(end.saturating_sub(first.position)) {
-        Ok(len) => Stretch::Read(first.position, len),
-        Err(_) => Stretch::Missing,
+        Ok(len) => ReadPlan::Read(first.position, len),
+        Err(_) => ReadPlan::Missing,
     }
 }
 
-async fn opened(files: &Files, file: FileId) -> Result<Arc<Opened>, StoreError> {
+async fn opened(files: &Files, file: FileId) -> Result<Arc<OpenFile>, StoreError> {
     match files.opened(file).await {
         Ok(opened) => Ok(opened),
         Err(error) => Err(read_error(files, file, &error).await),
@@ -338,7 +351,7 @@ async fn opened(files: &Files, file: FileId) -> Result<Arc<Opened>, StoreError> 
 
 async fn read_at(
     files: &Files,
-    (file, opened): (FileId, &Opened),
+    (file, opened): (FileId, &OpenFile),
     position: u64,
     len: usize,
 ) -> Result<Bytes, StoreError> {
@@ -367,13 +380,13 @@ async fn find(
         let Some(place) = log.index.read().locate_time(next, time) else {
             return Ok(None);
         };
-        let patient = retries < RETRIES_MAX;
-        let look = find_in(files, log, &place, (next..bounds.end, time), patient).await;
-        match look {
-            Ok(Look::Found(found)) => return Ok(found),
-            Ok(Look::From(offset)) => next = offset,
-            Ok(Look::Moved) => retries += 1,
-            Err(_) if patient && has_gone(files, Some(&place)) => {
+        let can_retry = retries < RETRIES_MAX;
+        let search = find_in(files, log, &place, (next..bounds.end, time), can_retry).await;
+        match search {
+            Ok(Search::Found(found)) => return Ok(found),
+            Ok(Search::From(offset)) => next = offset,
+            Ok(Search::Moved) => retries += 1,
+            Err(_) if can_retry && is_deleted(files, Some(&place)) => {
                 retries += 1;
                 next = next.max(log.bounds.borrow().start);
             }
@@ -383,8 +396,8 @@ async fn find(
     Ok(None)
 }
 
-/// The result of a timestamp search in one [`Place`].
-enum Look {
+/// The result of a timestamp search in one [`Location`].
+enum Search {
     /// The search is finished, with or without a match.
     Found(Option<StoredBatch>),
     /// No match so far; continue from this offset.
@@ -393,70 +406,70 @@ enum Look {
     Moved,
 }
 
-/// Searches one place for the timestamp. `patient` means that retries remain.
+/// Searches one place for the timestamp. `can_retry` means that retries remain.
 async fn find_in(
     files: &Files,
     log: &Log,
-    place: &Place,
+    place: &Location,
     (wanted, time): (std::ops::Range<i64>, i64),
-    patient: bool,
-) -> Result<Look, StoreError> {
+    can_retry: bool,
+) -> Result<Search, StoreError> {
     let (file, version, extent) = match place {
-        Place::Active(file, extents) => (*file, 0, extents.first().copied()),
-        Place::Sealed(segment) => {
+        Location::Active(file, extents) => (*file, 0, extents.first().copied()),
+        Location::Sealed(segment) => {
             let (version, index) = index_of(files, segment.file).await?;
             let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
             let mut later = from_offset(extents, wanted.start).iter();
             let found = later.find(|extent| extent.max_timestamp >= time).copied();
             if found.is_none() {
-                return Ok(Look::From(segment.last.saturating_add(1)));
+                return Ok(Search::From(segment.last.saturating_add(1)));
             }
             (segment.file, version, found)
         }
     };
     let Some(extent) = extent else {
-        return Ok(Look::Found(None));
+        return Ok(Search::Found(None));
     };
     let len = usize::try_from(extent.span).unwrap_or(usize::MAX);
     let opened = opened(files, file).await?;
     let bytes = read_at(files, (file, &opened), extent.position, len).await?;
-    let mut taken = Taken {
+    let mut state = ReadState {
         batches: Vec::new(),
         bytes: 0,
         max_bytes: usize::MAX,
         next: wanted.start.max(extent.base),
         upto: wanted.end.min(extent.last.saturating_add(1)),
-        ahead: 0,
-        within: false,
+        prefetched: 0,
+        strict: false,
         retries: 0,
-        passes: None,
-        found: Vec::new(),
+        zero_copy: None,
+        marks: Vec::new(),
     };
-    let walk = Walk::new(log.id, file.seed(), extent.position, &bytes);
-    walk.take(&mut taken);
-    if taken.next < taken.upto {
-        if files.version(file) != (version, false) && patient {
-            return Ok(Look::Moved);
+    let walk = Extractor::new(log.id, file.seed(), extent.position, &bytes);
+    walk.extract(&mut state);
+    if state.next < state.upto {
+        if files.version(file) != (version, false) && can_retry {
+            return Ok(Search::Moved);
         }
         let start = log.bounds.borrow().start;
-        if taken.next < start {
-            return Ok(Look::From(start));
+        if state.next < start {
+            return Ok(Search::From(start));
         }
-        return Err(damaged(files, file, extent.position, taken.next));
+        return Err(corrupt(files, file, extent.position, state.next));
     }
-    let mut read = taken.batches.into_iter().filter_map(Passed::read);
+    let mut read = state.batches.into_iter().filter_map(FetchedBatch::read);
     let found = read.find(|batch| {
         let header = crate::record::batch::BatchHeader::read(&batch.bytes);
         header.is_ok_and(|header| header.reaches(time))
     });
     Ok(match found {
-        None => Look::From(taken.next),
-        found => Look::Found(found),
+        None => Search::From(state.next),
+        found => Search::Found(found),
     })
 }
 
 /// The base offset of the first intact batch that starts after `offset`, in closed files only.
-pub(crate) async fn behind(files: &Files, log: &Log, offset: i64) -> Option<i64> {
+pub(crate) async fn next_intact_offset(files: &Files, log: &Log, offset: i64) -> Option<i64> {
     let segments = log.index.read().sealed.clone();
     for segment in segments.at_offset(offset.saturating_add(1)) {
         let Ok((_, index)) = index_of(files, segment.file).await else {
@@ -472,8 +485,8 @@ pub(crate) async fn behind(files: &Files, log: &Log, offset: i64) -> Option<i64>
             let Ok(bytes) = read.await else {
                 continue;
             };
-            let walk = Walk::new(log.id, segment.file.seed(), extent.position, &bytes);
-            if let Some(found) = walk.behind(offset) {
+            let walk = Extractor::new(log.id, segment.file.seed(), extent.position, &bytes);
+            if let Some(found) = walk.next_intact_offset(offset) {
                 return Some(found);
             }
         }
@@ -488,9 +501,9 @@ pub(crate) fn missing(log: &Log, offset: i64) -> StoreError {
     }
 }
 
-fn damaged(files: &Files, file: FileId, position: u64, offset: i64) -> StoreError {
+fn corrupt(files: &Files, file: FileId, position: u64, offset: i64) -> StoreError {
     // Every read of this batch fails here, so log only once per file.
-    if files.damaged(file) {
+    if files.mark_corrupt(file) {
         tracing::error!(path = %path(file), position, offset, "a stored batch is corrupt");
     }
     StoreError::Corrupt {

@@ -15,16 +15,16 @@ use super::extents::{LogIndex, Segment};
 use super::file::{FILE_HEADER_LEN, FileHeader, FileHeaderError, FileId};
 use super::files::{Files, journal_dir, path, shard_dir};
 use super::index::{self, Anchor, Hint};
-use super::read::{Read, hole};
+use super::read::{FileScan, gap_error};
 use super::round::checkpoint;
-use super::sources::{newer, open_sources, read_source};
+use super::sources::{newer_format, open_sources, read_source};
 use super::table::{Replay, Table};
 use super::{FlushPolicy, base, newest, owned_error, volume_error};
 use crate::fault::{Fault, planted};
 use crate::ids::{BrokerId, LogId, OwnerEpoch, ShardId};
 use crate::store::{ShardInfo, StoreError};
-use crate::volume::owned::{Area, Claim, OwnedFiles, PresentOwner};
-use crate::volume::sum::{check_sum, with_sum};
+use crate::volume::owned::{Area, Claim, CurrentOwner, OwnedFiles};
+use crate::volume::sum::{verify_checksum, with_checksum};
 use crate::volume::{Volume, VolumeError, VolumeFile};
 
 /// Maximum size of `seals.json` in bytes, on read and on write. Enough for over a million files.
@@ -34,7 +34,7 @@ const CREATE_TRIES: u64 = 1000;
 
 /// Parameters for opening a shard.
 #[derive(Debug)]
-pub(crate) struct Request<'a> {
+pub(crate) struct OpenRequest<'a> {
     /// The store's journal files.
     pub(crate) files: &'a Arc<Files>,
     /// Claims the shard, which fences earlier owners.
@@ -46,20 +46,20 @@ pub(crate) struct Request<'a> {
     /// The owner epoch to claim it with.
     pub(crate) owner: OwnerEpoch,
     /// Committed data length of each file in which this process had a failed group commit.
-    pub(crate) known: &'a BTreeMap<FileId, u64>,
+    pub(crate) committed_lens: &'a BTreeMap<FileId, u64>,
     /// The flush policy, which is recorded in the new active file's header.
     pub(crate) flush: FlushPolicy,
 }
 
 /// The active journal file, to which the writer appends.
 #[derive(Debug)]
-pub(crate) struct Current {
+pub(crate) struct ActiveFile {
     /// The file's ID.
     pub(crate) id: FileId,
     /// Open for writing.
     pub(crate) file: Arc<dyn VolumeFile>,
     /// End position of the checkpoints at the start of the file.
-    pub(crate) began: u64,
+    pub(crate) data_start: u64,
     /// Position of the next group commit.
     pub(crate) position: u64,
     /// Log sequence number (LSN) of position 0.
@@ -70,16 +70,16 @@ pub(crate) struct Current {
     pub(crate) anchor: Anchor,
 }
 
-impl Current {
+impl ActiveFile {
     /// Bytes written after the initial checkpoints.
     pub(crate) fn written(&self) -> u64 {
-        self.position.saturating_sub(self.began)
+        self.position.saturating_sub(self.data_start)
     }
 }
 
 /// The state of a recovered shard.
 #[derive(Debug)]
-pub(crate) struct Opened {
+pub(crate) struct RecoveredShard {
     /// This broker's claim on the shard.
     pub(crate) claim: Arc<Claim>,
     /// The catalog: the shard's logs and their offsets.
@@ -87,25 +87,25 @@ pub(crate) struct Opened {
     /// The location of each log's batches.
     pub(crate) indexes: BTreeMap<LogId, LogIndex>,
     /// The new active file.
-    pub(crate) current: Current,
+    pub(crate) current: ActiveFile,
     /// Number of logs that reference each closed file.
     pub(crate) refs: BTreeMap<FileId, usize>,
     /// Unreferenced files, to be deleted.
     pub(crate) dead: Vec<FileId>,
     /// Earlier files of this epoch without a footer. They may lack a seal while a log is corrupt,
     /// so the next file, whose header records their length, must be kept.
-    pub(crate) unsure: BTreeSet<FileId>,
+    pub(crate) footerless: BTreeSet<FileId>,
     /// The corruption and torn writes that recovery found.
     pub(crate) info: ShardInfo,
 }
 
 /// Claims and opens a shard.
-pub(crate) async fn open(request: &Request<'_>) -> Result<Opened, StoreError> {
+pub(crate) async fn open(request: &OpenRequest<'_>) -> Result<RecoveredShard, StoreError> {
     let volume = request.files.volume();
-    refuse_newer(volume, request.shard).await?;
+    reject_newer(volume, request.shard).await?;
     #[cfg(feature = "sled")]
-    crate::backends::kv::refuse_kv(volume, request.shard).await?;
-    let owner = PresentOwner {
+    crate::backends::kv::reject_kv_layout(volume, request.shard).await?;
+    let owner = CurrentOwner {
         epoch: request.owner,
         broker: request.broker,
         instance: request.owner.instance,
@@ -116,13 +116,13 @@ pub(crate) async fn open(request: &Request<'_>) -> Result<Opened, StoreError> {
     let dir = journal_dir(request.shard);
     let made = volume.create_dir_all(&dir).await;
     made.map_err(|error| volume_error(&error))?;
-    let (id, file) = create_own(volume, request.shard, request.owner).await?;
+    let (id, file) = create_active(volume, request.shard, request.owner).await?;
     match recover(request, claim, id, &file).await {
-        Ok(opened) => {
+        Ok(recovered) => {
             // Keep the file even if this step fails: `newest.json` may already name it.
-            let witnessed = newest::witness(&opened.claim, id).await;
-            witnessed.map_err(|error| owned_error(&error))?;
-            Ok(opened)
+            let recorded = newest::record(&recovered.claim, id).await;
+            recorded.map_err(|error| owned_error(&error))?;
+            Ok(recovered)
         }
         Err(error) => {
             request.files.remove_shard(request.shard);
@@ -135,7 +135,7 @@ pub(crate) async fn open(request: &Request<'_>) -> Result<Opened, StoreError> {
 }
 
 /// Rejects a shard whose newest file has a newer format version. Runs before the claim.
-async fn refuse_newer(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<(), StoreError> {
+async fn reject_newer(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<(), StoreError> {
     let Some(id) = list(volume, shard).await?.pop() else {
         return Ok(());
     };
@@ -149,7 +149,7 @@ async fn refuse_newer(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<(), St
         Err(error) => return Err(volume_error(&error)),
     };
     match FileHeader::decode(id, &bytes) {
-        Err(FileHeaderError::Newer(version)) => Err(newer(id, version)),
+        Err(FileHeaderError::Newer(version)) => Err(newer_format(id, version)),
         _ => Ok(()),
     }
 }
@@ -172,7 +172,7 @@ pub(crate) async fn list(
     Ok(ids)
 }
 
-async fn create_own(
+async fn create_active(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
     epoch: OwnerEpoch,
@@ -194,11 +194,11 @@ async fn create_own(
 }
 
 async fn recover(
-    request: &Request<'_>,
+    request: &OpenRequest<'_>,
     claim: Claim,
     own: FileId,
     file: &Arc<dyn VolumeFile>,
-) -> Result<Opened, StoreError> {
+) -> Result<RecoveredShard, StoreError> {
     let volume = request.files.volume();
     let ids = list(volume, request.shard).await?;
     if ids.iter().any(|id| id.epoch > own.epoch) {
@@ -206,19 +206,19 @@ async fn recover(
     }
     let ids: Vec<FileId> = ids.into_iter().filter(|id| *id != own).collect();
     let seals = read_seals(&claim, request.shard).await?;
-    let sources = open_sources(volume, &ids, &seals, request.known).await?;
+    let sources = open_sources(volume, &ids, &seals, request.committed_lens).await?;
     let base = base::find(&sources, load_hint(request)).await?;
-    let witness = newest::refuse_missing(&claim, request.shard, &sources, base.file).await?;
-    base::refuse_rewritten(&sources, &base, witness)?;
+    let newest_file = newest::reject_missing(&claim, request.shard, &sources, base.file).await?;
+    base::reject_rewritten(&sources, &base, newest_file)?;
     let mut replay = Replay::new();
-    let mut reads = Vec::new();
+    let mut scans = Vec::new();
     let mut indexes = BTreeMap::new();
     let mut dead = Vec::new();
     for source in &sources {
-        let orphan = base.outdates(source);
+        let orphan = base.supersedes(source);
         if source.is_unused() || (orphan && !source.is_inherited()) {
             if !orphan && !source.has_vanished().await {
-                source.refuse_damaged_header().await?;
+                source.reject_corrupt_header().await?;
             }
             // Made by an owner that never used it, or that was fenced before it did.
             dead.push(source.id);
@@ -226,58 +226,62 @@ async fn recover(
         }
         let replay = base.replays(source).then_some(&mut replay);
         match read_source(source, replay, base.hint(source), request.files.local()).await {
-            Ok(mut read) => {
-                base.judge(source, &mut read);
-                read.keep_index(&**request.files.local());
-                read.settle(request.files, &mut indexes);
-                reads.push(read);
+            Ok(mut scan) => {
+                base.detect_corruption(source, &mut scan);
+                scan.save_index(&**request.files.local());
+                scan.register(request.files, &mut indexes);
+                scans.push(scan);
             }
             Err(_) if source.has_vanished().await => {}
             Err(error) => return Err(error),
         }
     }
-    make_durable(volume, request.shard, &reads).await?;
+    make_durable(volume, request.shard, &scans).await?;
     let mut table = replay.finish();
-    let refs = index_logs(request.shard, &mut table, &reads, &mut indexes);
-    let sealed = super::seals::next(&seals, own, (&sources, &reads), &table);
+    let refs = index_logs(request.shard, &mut table, &scans, &mut indexes);
+    let sealed = super::seals::compute(&seals, own, (&sources, &scans), &table);
     if sealed != seals {
         write_seals(&claim, request.shard, &sealed).await?;
     }
-    let current = begin_own(request, own, file, &table, &reads).await?;
+    let current = init_active(request, own, file, &table, &scans).await?;
     claim.check().await.map_err(|error| owned_error(&error))?;
-    let info = report(request, &table, &reads);
-    let untold = |read: &&Read| read.id.epoch == own.epoch && !read.closed.footer;
-    let unsure = reads.iter().filter(untold).map(|read| read.id).collect();
-    for read in reads {
-        if !read.damaged && !refs.contains_key(&read.id) {
-            request.files.forget(read.id);
-            dead.push(read.id);
+    let info = report(request, &table, &scans);
+    let lacks_footer = |scan: &&FileScan| scan.id.epoch == own.epoch && !scan.closed.footer;
+    let footerless = scans
+        .iter()
+        .filter(lacks_footer)
+        .map(|scan| scan.id)
+        .collect();
+    for scan in scans {
+        if !scan.corrupt && !refs.contains_key(&scan.id) {
+            request.files.unregister(scan.id);
+            dead.push(scan.id);
         }
     }
     request.files.add_handle(own, Arc::clone(file));
-    Ok(Opened {
+    Ok(RecoveredShard {
         claim: Arc::new(claim),
         table,
         indexes,
         current,
         refs,
         dead,
-        unsure,
+        footerless,
         info,
     })
 }
 
 /// Marks the corrupt files, and summarizes the corrupt logs and dropped tail bytes.
-fn report(request: &Request<'_>, table: &Table, reads: &[Read]) -> ShardInfo {
-    for read in reads.iter().filter(|read| read.damaged) {
-        request.files.damaged(read.id);
+fn report(request: &OpenRequest<'_>, table: &Table, scans: &[FileScan]) -> ShardInfo {
+    for scan in scans.iter().filter(|scan| scan.corrupt) {
+        request.files.mark_corrupt(scan.id);
     }
-    let damaged = table.iter();
-    let damaged = damaged.filter_map(|(log, entry)| Some((*log, entry.damaged.clone()?)));
+    let corrupt = table.iter();
+    let corrupt = corrupt.filter_map(|(log, entry)| Some((*log, entry.corruption.clone()?)));
     ShardInfo {
         shard: request.shard,
-        damaged: damaged.collect(),
-        dropped_tail_bytes: reads.iter().map(|read| read.torn_bytes).sum(),
+        damaged: corrupt.collect(),
+        dropped_tail_bytes: scans.iter().map(|scan| scan.torn_bytes).sum(),
     }
 }
 
@@ -304,7 +308,7 @@ pub(crate) fn decode_seals(
         path: seals_path(shard).to_string(),
         why,
     };
-    check_sum(bytes).map_err(|error| corrupt(error.to_string()))?;
+    verify_checksum(bytes).map_err(|error| corrupt(error.to_string()))?;
     serde_json::from_slice(bytes).map_err(|error| corrupt(error.to_string()))
 }
 
@@ -317,7 +321,7 @@ async fn write_seals(
         path: seals_path(shard).to_string(),
         why: error.to_string(),
     })?;
-    let json = with_sum(&json);
+    let json = with_checksum(&json);
     if json.len() as u64 > SEALS_MAX {
         let files = seals.len();
         return Err(StoreError::Offline(format!(
@@ -330,7 +334,7 @@ async fn write_seals(
 }
 
 /// Loads the local index's checkpoint, if there is a usable one.
-fn load_hint(request: &Request<'_>) -> Option<Hint> {
+fn load_hint(request: &OpenRequest<'_>) -> Option<Hint> {
     let hint = index::load(&**request.files.local(), request.shard);
     hint.unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to load the index; replaying the journal instead");
@@ -346,17 +350,17 @@ fn load_hint(request: &Request<'_>) -> Option<Hint> {
 async fn make_durable(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
-    reads: &[Read],
+    scans: &[FileScan],
 ) -> Result<(), StoreError> {
     let work = async {
-        for read in reads {
-            let Some((start, end)) = read.unsynced else {
+        for scan in scans {
+            let Some((start, end)) = scan.unsynced else {
                 continue;
             };
             if planted(Fault::TailNotSynced) {
                 continue;
             }
-            let file = match volume.open_write(&path(read.id)).await {
+            let file = match volume.open_write(&path(scan.id)).await {
                 Err(error) if error.is_not_found() => continue,
                 file => file?,
             };
@@ -378,22 +382,22 @@ async fn make_durable(
 pub(crate) fn index_logs(
     shard: ShardId,
     table: &mut Table,
-    reads: &[Read],
+    scans: &[FileScan],
     indexes: &mut BTreeMap<LogId, LogIndex>,
 ) -> BTreeMap<FileId, usize> {
-    let ends: BTreeMap<FileId, u64> = reads.iter().map(|read| (read.id, read.end_lsn)).collect();
+    let ends: BTreeMap<FileId, u64> = scans.iter().map(|scan| (scan.id, scan.end_lsn)).collect();
     indexes.retain(|log, index| {
         let Some(entry) = table.get(log) else {
             return false;
         };
         let is_live = |segment: &Segment| {
-            let born = ends
+            let after_create = ends
                 .get(&segment.file)
-                .is_some_and(|end| *end > entry.birth);
-            born && segment.last >= entry.bounds.start
+                .is_some_and(|end| *end > entry.create_lsn);
+            after_create && segment.last >= entry.bounds.start
         };
         index.sealed.edit(|sealed| sealed.retain(is_live));
-        index.forget_joined();
+        index.drop_merged();
         true
     });
     let mut refs: BTreeMap<FileId, usize> = BTreeMap::new();
@@ -404,33 +408,33 @@ pub(crate) fn index_logs(
         }
         let bounds = entry.bounds;
         if let Some(offset) = index.gap(bounds.start, bounds.end) {
-            entry.only_hole = entry.damaged.is_none();
+            entry.gap_only = entry.corruption.is_none();
             entry
-                .damaged
-                .get_or_insert_with(|| hole(shard, reads, index, offset));
+                .corruption
+                .get_or_insert_with(|| gap_error(shard, scans, index, offset));
         }
     }
     refs
 }
 
 /// Initializes the new active file, continuing the LSNs of the recovered files.
-async fn begin_own(
-    request: &Request<'_>,
+async fn init_active(
+    request: &OpenRequest<'_>,
     own: FileId,
     file: &Arc<dyn VolumeFile>,
     table: &Table,
-    reads: &[Read],
-) -> Result<Current, StoreError> {
-    let ends = reads.iter().map(|read| read.end_lsn);
-    let before = reads.iter().rev().find(|read| read.id.epoch == own.epoch);
+    scans: &[FileScan],
+) -> Result<ActiveFile, StoreError> {
+    let ends = scans.iter().map(|scan| scan.end_lsn);
+    let before = scans.iter().rev().find(|scan| scan.id.epoch == own.epoch);
     let header = FileHeader {
         id: own,
         first_lsn: ends.max().unwrap_or(0),
-        previous_len: before.map_or(0, |read| read.data_end),
+        previous_len: before.map_or(0, |scan| scan.data_end),
         rewritten: None,
         unsynced: request.flush == FlushPolicy::Os,
     };
-    let begun = begin_file(request.files.volume(), file, header, table).await;
+    let begun = init_file(request.files.volume(), file, header, table).await;
     begun.map_err(|error| volume_error(&error))
 }
 
@@ -439,30 +443,30 @@ async fn begin_own(
 /// The checkpoint is written twice so that one flipped bit cannot destroy the catalog, which
 /// earlier files no longer hold once they are rewritten. The first copy is synced before the second
 /// is written, so an invalid copy followed by a valid one is corruption, not a torn write.
-pub(crate) async fn begin_file(
+pub(crate) async fn init_file(
     volume: &Arc<dyn Volume>,
     file: &Arc<dyn VolumeFile>,
     header: FileHeader,
     table: &Table,
-) -> Result<Current, VolumeError> {
+) -> Result<ActiveFile, VolumeError> {
     let start = FILE_HEADER_LEN as u64;
     let first = checkpoint(table, header.id.seed(), start);
-    let behind = start + first.len;
+    let second_at = start + first.len;
     let mut parts = vec![header.encode()];
     parts.extend(first.parts);
     file.write_at(0, &parts).await?;
     file.sync_data().await?;
-    let second = checkpoint(table, header.id.seed(), behind);
-    file.write_at(behind, &second.parts).await?;
+    let second = checkpoint(table, header.id.seed(), second_at);
+    file.write_at(second_at, &second.parts).await?;
     file.sync_data().await?;
     if !planted(Fault::DirectoryNotSynced) {
         volume.sync_dir(&journal_dir(header.id.shard)).await?;
     }
-    Ok(Current {
+    Ok(ActiveFile {
         id: header.id,
         file: Arc::clone(file),
-        began: behind + second.len,
-        position: behind + second.len,
+        data_start: second_at + second.len,
+        position: second_at + second.len,
         first_lsn: header.first_lsn,
         allocated: 0,
         anchor: second.anchor,

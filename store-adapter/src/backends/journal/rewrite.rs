@@ -16,16 +16,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use super::copying::{Needed, Output, Taker, bytes_of, data_len};
+use super::copying::{FileEncoder, FrameSink, LiveExtents, data_len, total_bytes};
 use super::extents::{FileIndex, Segment, from_offset};
 use super::file::{FILE_HEADER_LEN, FileHeader, FileId};
-use super::files::{Closed, Files, path};
-use super::garbage::Garbage;
+use super::files::{ClosedFile, Files, path};
+use super::garbage::ReclaimState;
 use super::keeper::Job;
-use super::left_alone::LeftAlone;
+use super::left_alone::SkippedFiles;
 use super::round::footer;
 use super::shard::{Log, Registry, Shard};
-use super::sifter::Sifters;
+use super::sifter::LogFilters;
 use super::windows::Windows;
 use super::{FlushPolicy, JournalConfig};
 use crate::fault::{Fault, planted};
@@ -35,11 +35,11 @@ use crate::volume::VolumeError;
 use crate::volume::owned::{Claim, Draft, OwnedError};
 
 /// Delay before a pass, so that one pass handles several trims and deletions.
-const GATHER: Duration = Duration::from_millis(200);
+const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Delay before a retry after an error.
 const RETRY: Duration = Duration::from_secs(5);
 /// Buffered bytes at which a rewrite writes a group commit, checked after each read window.
-const ROUND_BYTES: usize = 1 << 20;
+const COMMIT_BYTES: usize = 1 << 20;
 
 /// The background task that rewrites, compacts and merges the files of one shard.
 #[derive(Debug)]
@@ -50,43 +50,43 @@ pub(crate) struct Rewriter {
     pub(crate) registry: Arc<Registry>,
     pub(crate) shard: Arc<Shard>,
     pub(crate) claim: Arc<Claim>,
-    pub(crate) garbage: Arc<Garbage>,
-    pub(crate) keeper: mpsc::Sender<Job>,
+    pub(crate) reclaim: Arc<ReclaimState>,
+    pub(crate) housekeeping: mpsc::Sender<Job>,
 }
 
 /// Why a rewrite failed or was skipped.
 #[derive(Debug)]
-pub(super) enum Failed {
+pub(super) enum RewriteError {
     /// This file does not match its index. It is not rewritten again.
-    Damaged(FileId),
+    Corrupt(FileId),
     /// The shard was closed or has a new owner.
-    Ended,
+    Closed,
     /// More of the file is live than estimated.
-    NotWorth,
+    TooLittleGain,
     /// Compaction of one of the file's logs was cancelled or fenced.
-    Withdrawn,
+    Cancelled,
     /// There is not enough free space for the copy.
-    NoRoom,
+    NoSpace,
     /// An I/O step failed and nothing changed. A retry may succeed.
-    Step(VolumeError),
+    Io(VolumeError),
     /// The copy may or may not have replaced the file. Readers keep using the old file, which is
     /// still valid, until a later rewrite succeeds.
-    Unsure(VolumeError),
+    InDoubt(VolumeError),
 }
 
-impl From<VolumeError> for Failed {
+impl From<VolumeError> for RewriteError {
     fn from(error: VolumeError) -> Self {
-        Self::Step(error)
+        Self::Io(error)
     }
 }
 
-impl From<OwnedError> for Failed {
+impl From<OwnedError> for RewriteError {
     fn from(error: OwnedError) -> Self {
         match error {
-            OwnedError::Stale => Self::Ended,
-            OwnedError::NotApplied(error) => Self::Step(error),
-            OwnedError::MaybeApplied(error) => Self::Unsure(error),
-            OwnedError::Damaged { path, why } => Self::Step(VolumeError::Io {
+            OwnedError::Stale => Self::Closed,
+            OwnedError::NotApplied(error) => Self::Io(error),
+            OwnedError::MaybeApplied(error) => Self::InDoubt(error),
+            OwnedError::Damaged { path, why } => Self::Io(VolumeError::Io {
                 path,
                 what: "read",
                 cause: why,
@@ -99,28 +99,28 @@ impl Rewriter {
     /// Runs until the shard's writer stops.
     pub(crate) async fn run(self) {
         self.work().await;
-        self.shard.rewrites.close();
+        self.shard.compactions.close();
     }
 
     async fn work(&self) {
-        let mut left_alone = LeftAlone::default();
-        let mut unsettled = None;
-        let mut again = false;
+        let mut skipped = SkippedFiles::default();
+        let mut in_doubt = None;
+        let mut retry = false;
         loop {
             tokio::select! {
                 biased;
-                () = self.garbage.ended.cancelled() => return,
-                () = self.garbage.more.notified() => {}
-                () = self.shard.rewrites.pushed() => {}
-                () = self.env.clock.sleep(RETRY), if again => {}
+                () = self.reclaim.stopped.cancelled() => return,
+                () = self.reclaim.wake.notified() => {}
+                () = self.shard.compactions.pushed() => {}
+                () = self.env.clock.sleep(RETRY), if retry => {}
             }
             tokio::select! {
                 biased;
-                () = self.garbage.ended.cancelled() => return,
-                () = self.env.clock.sleep(GATHER) => {}
+                () = self.reclaim.stopped.cancelled() => return,
+                () = self.env.clock.sleep(DEBOUNCE) => {}
             }
-            match self.look(&mut left_alone, &mut unsettled).await {
-                Ok(more) => again = more,
+            match self.run_pass(&mut skipped, &mut in_doubt).await {
+                Ok(more) => retry = more,
                 Err(_) => return,
             }
         }
@@ -128,64 +128,72 @@ impl Rewriter {
 
     /// Runs one pass of compaction, space reclamation and merging. Returns whether a retry is
     /// needed. Fails only if the shard was closed or lost.
-    async fn look(
+    async fn run_pass(
         &self,
-        left_alone: &mut LeftAlone,
-        unsettled: &mut Option<FileId>,
-    ) -> Result<bool, Failed> {
-        let mut again = left_alone.wake(self.env.clock.monotonic(), |id| self.files.has(id));
-        let settled = self.settle(left_alone, unsettled).await?;
-        again |= self.is_current_garbage() && self.leave_current().await.is_err();
-        if !settled {
+        skipped: &mut SkippedFiles,
+        in_doubt: &mut Option<FileId>,
+    ) -> Result<bool, RewriteError> {
+        let mut retry = skipped.expire(self.env.clock.monotonic(), |id| self.files.has(id));
+        let resolved = self.undo_merge(skipped, in_doubt).await?;
+        retry |= self.should_roll_early() && self.roll_active().await.is_err();
+        if !resolved {
             self.shard
-                .rewrites
-                .refuse("the outcome of a journal file merge is still unknown");
+                .compactions
+                .reject_queued("the outcome of a journal file merge is still unknown");
             // Reclaiming is still safe: trims and deletions hold whichever file survives a crash.
-            self.give_back(left_alone).await?;
+            self.reclaim_space(skipped).await?;
             return Ok(true);
         }
-        again |= self.sift(left_alone).await?;
-        again |= self.give_back(left_alone).await?;
-        Ok(again | self.join(left_alone, unsettled).await?)
+        retry |= self.compact(skipped).await?;
+        retry |= self.reclaim_space(skipped).await?;
+        Ok(retry | self.merge(skipped, in_doubt).await?)
     }
 
     /// Rewrites the files that are mostly garbage. Returns whether a retry is needed. Fails only if
     /// the shard was closed or lost.
-    pub(super) async fn give_back(&self, left_alone: &mut LeftAlone) -> Result<bool, Failed> {
-        let mut again = false;
+    pub(super) async fn reclaim_space(
+        &self,
+        skipped: &mut SkippedFiles,
+    ) -> Result<bool, RewriteError> {
+        let mut retry = false;
         // Each file is tried at most once per pass.
-        let mut passed = Vec::new();
-        while let Some((id, closed)) = self.pick(left_alone, &passed) {
-            passed.push(id);
+        let mut tried = Vec::new();
+        while let Some((id, closed)) = self.pick_rewrite(skipped, &tried) {
+            tried.push(id);
             match self.rewrite(id, closed.len).await {
-                Ok(()) | Err(Failed::NotWorth) => {}
-                Err(Failed::Ended) => return Err(Failed::Ended),
+                Ok(()) | Err(RewriteError::TooLittleGain) => {}
+                Err(RewriteError::Closed) => return Err(RewriteError::Closed),
                 // The file became unreferenced and was deleted during the rewrite.
-                Err(Failed::Step(_)) if !self.files.has(id) => {}
-                Err(failed) => again |= self.note(id, failed, left_alone),
+                Err(RewriteError::Io(_)) if !self.files.has(id) => {}
+                Err(failed) => retry |= self.record_failure(id, failed, skipped),
             }
         }
-        Ok(again)
+        Ok(retry)
     }
 
     /// Logs and records a failed rewrite. Returns whether a retry may succeed.
-    pub(super) fn note(&self, id: FileId, failed: Failed, left_alone: &mut LeftAlone) -> bool {
+    pub(super) fn record_failure(
+        &self,
+        id: FileId,
+        failed: RewriteError,
+        skipped: &mut SkippedFiles,
+    ) -> bool {
         let path = path(id);
         match failed {
-            Failed::Ended | Failed::NotWorth | Failed::Withdrawn => false,
-            Failed::Damaged(id) => {
-                if self.files.damaged(id) {
+            RewriteError::Closed | RewriteError::TooLittleGain | RewriteError::Cancelled => false,
+            RewriteError::Corrupt(id) => {
+                if self.files.mark_corrupt(id) {
                     let path = super::files::path(id);
                     tracing::error!(%path, "journal file is corrupt; leaving it in place");
                 }
-                left_alone.damaged(id);
+                skipped.mark_corrupt(id);
                 false
             }
-            Failed::NoRoom => {
+            RewriteError::NoSpace => {
                 tracing::debug!(%path, "not enough free space to rewrite a journal file");
                 true
             }
-            Failed::Unsure(error) => {
+            RewriteError::InDoubt(error) => {
                 tracing::warn!(
                     %path,
                     %error,
@@ -193,63 +201,63 @@ impl Rewriter {
                 );
                 true
             }
-            Failed::Step(error) => {
+            RewriteError::Io(error) => {
                 tracing::warn!(%path, %error, "failed to rewrite a journal file");
                 // No backoff for a full volume: space may be freed at any moment.
                 if !matches!(error, VolumeError::NoSpace { .. }) {
-                    left_alone.failed(id, self.env.clock.monotonic());
+                    skipped.back_off(id, self.env.clock.monotonic());
                 }
                 true
             }
         }
     }
 
-    async fn rewrite(&self, id: FileId, len: u64) -> Result<(), Failed> {
-        let needed = self.needed(id).await?;
-        if !self.is_worth(bytes_of(&needed), len) {
-            return Err(Failed::NotWorth);
+    async fn rewrite(&self, id: FileId, len: u64) -> Result<(), RewriteError> {
+        let live = self.live_extents(id).await?;
+        if !self.is_worth_copying(total_bytes(&live), len) {
+            return Err(RewriteError::TooLittleGain);
         }
-        self.check_room(bytes_of(&needed), len).await?;
-        self.replace_unsifted(id, &needed).await
+        self.check_space(total_bytes(&live), len).await?;
+        self.replace_unfiltered(id, &live).await
     }
 
     /// Checks that there is free space for a copy of `kept` bytes that replaces `len` bytes.
-    pub(super) async fn check_room(&self, kept: u64, len: u64) -> Result<(), Failed> {
+    pub(super) async fn check_space(&self, kept: u64, len: u64) -> Result<(), RewriteError> {
         let Ok(space) = self.files.volume().space().await else {
             return Ok(());
         };
-        let fits = if self.is_worth(kept, len) {
+        let fits = if self.is_worth_copying(kept, len) {
             self.config.reserve.has_room_to_free(kept, space)
         } else {
             self.config.reserve.has_room_for(kept, space)
         };
-        fits.then_some(()).ok_or(Failed::NoRoom)
+        fits.then_some(()).ok_or(RewriteError::NoSpace)
     }
 
     /// Rewrites a file with all of its live batches, without a compaction filter.
-    pub(super) async fn replace_unsifted(
+    pub(super) async fn replace_unfiltered(
         &self,
         id: FileId,
-        needed: &[Needed],
-    ) -> Result<(), Failed> {
-        let (mut sifters, mut pace) = (Sifters::default(), Pace::new(&self.env.clock, None));
-        self.replace(&[id], needed, &mut sifters, &mut pace).await?;
+        live: &[LiveExtents],
+    ) -> Result<(), RewriteError> {
+        let (mut filters, mut pace) = (LogFilters::default(), Pace::new(&self.env.clock, None));
+        self.replace(&[id], live, &mut filters, &mut pace).await?;
         Ok(())
     }
 
     /// Replaces the first of the consecutive `files` with the live batches of all of them, filtered
-    /// by `sifters`. Returns each log's segment in the new file.
+    /// by `filters`. Returns each log's segment in the new file.
     pub(super) async fn replace(
         &self,
         files: &[FileId],
-        needed: &[Needed],
-        sifters: &mut Sifters,
+        live: &[LiveExtents],
+        filters: &mut LogFilters,
         pace: &mut Pace,
-    ) -> Result<Vec<(LogId, Segment)>, Failed> {
-        let header = self.header_over(files).await?;
+    ) -> Result<Vec<(LogId, Segment)>, RewriteError> {
+        let header = self.merged_header(files).await?;
         let draft = self.claim.begin().await?;
-        match self.fill(header, needed, sifters, &draft, pace).await {
-            Ok((closed, index)) => self.put(files, closed, index, draft).await,
+        match self.write_draft(header, live, filters, &draft, pace).await {
+            Ok((closed, index)) => self.install(files, closed, index, draft).await,
             Err(failed) => {
                 self.claim.abandon(draft).await;
                 Err(failed)
@@ -258,41 +266,41 @@ impl Rewriter {
     }
 
     /// Builds the new file's header: that of the first file, extended to the LSN range of all.
-    async fn header_over(&self, files: &[FileId]) -> Result<FileHeader, Failed> {
+    async fn merged_header(&self, files: &[FileId]) -> Result<FileHeader, RewriteError> {
         let (Some(first), Some(last)) = (files.first(), files.last()) else {
-            return Err(Failed::NotWorth);
+            return Err(RewriteError::TooLittleGain);
         };
         let (first, last) = (self.header(*first).await?, self.header(*last).await?);
         let end = match last.rewritten {
             Some(_) => last.end_lsn(0),
             None => last.end_lsn(data_len(&self.files, last.id).await?),
         };
-        let answers = end.checked_sub(first.first_lsn);
+        let lsn_span = end.checked_sub(first.first_lsn);
         Ok(FileHeader {
-            rewritten: Some(answers.ok_or(Failed::Damaged(last.id))?),
+            rewritten: Some(lsn_span.ok_or(RewriteError::Corrupt(last.id))?),
             unsynced: false,
             ..first
         })
     }
 
-    async fn header(&self, id: FileId) -> Result<FileHeader, Failed> {
+    async fn header(&self, id: FileId) -> Result<FileHeader, RewriteError> {
         let file = self.files.handle(id).await?;
         let bytes = file.read_at(0, FILE_HEADER_LEN).await?;
-        FileHeader::decode(id, &bytes).map_err(|_| Failed::Damaged(id))
+        FileHeader::decode(id, &bytes).map_err(|_| RewriteError::Corrupt(id))
     }
 
     /// Returns each log's live extents in `id`. The trims and deletions that made the rest obsolete
     /// are durable on return (`INV-S5`).
-    pub(super) async fn needed(&self, id: FileId) -> Result<Vec<Needed>, Failed> {
+    pub(super) async fn live_extents(&self, id: FileId) -> Result<Vec<LiveExtents>, RewriteError> {
         let index = self.files.index(id).await?;
         let mut all = Vec::new();
         for (log, extents) in &index.logs {
-            let Some(log) = self.registry.get(*log).filter(|log| self.has(log, id)) else {
+            let Some(log) = self.registry.get(*log).filter(|log| self.log_uses(log, id)) else {
                 continue;
             };
             let start = log.bounds.borrow().start;
             let extents = from_offset(extents, start).to_vec();
-            all.push(Needed {
+            all.push(LiveExtents {
                 log: log.id,
                 file: id,
                 start,
@@ -301,23 +309,23 @@ impl Rewriter {
         }
         if self.config.flush == FlushPolicy::Os {
             // Otherwise a power cut could undo a trim whose batches the rewrite has dropped.
-            let current = Arc::clone(&self.garbage.current.lock());
+            let current = Arc::clone(&self.reclaim.current.lock());
             current.sync_data().await?;
         }
         Ok(all)
     }
 
     /// Replaces the logs' estimated segment sizes with the actual sizes in the rewritten file.
-    fn summarise(&self, logs: &[(LogId, Segment)]) {
-        for &(log, now) in logs {
+    fn update_segments(&self, logs: &[(LogId, Segment)]) {
+        for &(log, segment) in logs {
             let Some(log) = self.registry.get(log) else {
                 continue;
             };
-            log.index.write().sealed.update(now);
+            log.index.write().sealed.update(segment);
         }
     }
 
-    fn has(&self, log: &Log, id: FileId) -> bool {
+    fn log_uses(&self, log: &Log, id: FileId) -> bool {
         let index = log.index.read();
         // During a roll, the closed file may still be the active file of some logs.
         let sealed = index.has(id);
@@ -325,19 +333,22 @@ impl Rewriter {
     }
 
     /// Streams the live batches to `draft`, followed by the footer.
-    async fn fill(
+    async fn write_draft(
         &self,
         header: FileHeader,
-        needed: &[Needed],
-        sifters: &mut Sifters,
+        live: &[LiveExtents],
+        filters: &mut LogFilters,
         draft: &Draft,
         pace: &mut Pace,
-    ) -> Result<(Closed, FileIndex), Failed> {
+    ) -> Result<(ClosedFile, FileIndex), RewriteError> {
         let seed = header.id.seed();
-        let mut out = Output::new(header);
-        let mut windows = Windows::of(needed.iter());
-        while self.copy(&mut windows, sifters, &mut out, pace).await? {
-            if out.round.len() >= ROUND_BYTES {
+        let mut out = FileEncoder::new(header);
+        let mut windows = Windows::of(live.iter());
+        while self
+            .copy_window(&mut windows, filters, &mut out, pace)
+            .await?
+        {
+            if out.buffer.len() >= COMMIT_BYTES {
                 self.write(&mut out, draft, pace).await?;
             }
         }
@@ -346,10 +357,10 @@ impl Rewriter {
         let footer = footer(out.index.encode_footer(position), seed, position);
         let len: usize = footer.iter().map(Bytes::len).sum();
         draft.file().write_at(position, &footer).await?;
-        if !sifters.stand() {
-            return Err(Failed::Withdrawn);
+        if !filters.none_cancelled() {
+            return Err(RewriteError::Cancelled);
         }
-        let closed = Closed {
+        let closed = ClosedFile {
             len: position.saturating_add(len as u64),
             footer: true,
         };
@@ -357,8 +368,13 @@ impl Rewriter {
     }
 
     /// Writes and syncs one group commit, then throttles.
-    async fn write(&self, out: &mut Output, draft: &Draft, pace: &mut Pace) -> Result<(), Failed> {
-        let (position, bytes) = out.close();
+    async fn write(
+        &self,
+        out: &mut FileEncoder,
+        draft: &Draft,
+        pace: &mut Pace,
+    ) -> Result<(), RewriteError> {
+        let (position, bytes) = out.end_commit();
         let counters = &self.config.counters;
         let len = bytes.len() as u64;
         counters.rewritten_bytes.fetch_add(len, Ordering::Relaxed);
@@ -366,69 +382,69 @@ impl Rewriter {
         if !planted(Fault::DraftNotSynced) {
             draft.file().sync_data().await?;
         }
-        self.rest(pace, len).await
+        self.throttle(pace, len).await
     }
 
     /// Filters the next read window into `out`. Returns `false` if no window is left.
-    pub(super) async fn copy(
+    pub(super) async fn copy_window(
         &self,
         windows: &mut Windows<'_>,
-        sifters: &mut Sifters,
-        out: &mut (impl Taker + Send),
+        filters: &mut LogFilters,
+        out: &mut (impl FrameSink + Send),
         pace: &mut Pace,
-    ) -> Result<bool, Failed> {
-        let Some(window) = self.unless_ended(windows.next(&self.files)).await?? else {
-            sifters.end(out);
+    ) -> Result<bool, RewriteError> {
+        let Some(window) = self.unless_closed(windows.next(&self.files)).await?? else {
+            filters.end(out);
             return Ok(false);
         };
         let read = window.read;
-        sifters.take(window, out).map_err(Failed::Damaged)?;
-        self.rest(pace, read).await?;
+        filters.apply(window, out).map_err(RewriteError::Corrupt)?;
+        self.throttle(pace, read).await?;
         Ok(true)
     }
 
     /// Throttles after `bytes` of I/O. The byte limit is ignored while the volume is full.
-    async fn rest(&self, pace: &mut Pace, bytes: u64) -> Result<(), Failed> {
-        let counted = if self.is_full() { 0 } else { bytes };
-        self.unless_ended(pace.after(counted)).await
+    async fn throttle(&self, pace: &mut Pace, bytes: u64) -> Result<(), RewriteError> {
+        let counted = if self.is_volume_full() { 0 } else { bytes };
+        self.unless_closed(pace.after(counted)).await
     }
 
     /// Waits for `step`, unless the shard closes first.
-    async fn unless_ended<T>(&self, step: impl Future<Output = T>) -> Result<T, Failed> {
+    async fn unless_closed<T>(&self, step: impl Future<Output = T>) -> Result<T, RewriteError> {
         tokio::select! {
             biased;
-            () = self.garbage.ended.cancelled() => Err(Failed::Ended),
+            () = self.reclaim.stopped.cancelled() => Err(RewriteError::Closed),
             done = step => Ok(done),
         }
     }
 
-    async fn put(
+    async fn install(
         &self,
         files: &[FileId],
-        closed: Closed,
+        closed: ClosedFile,
         index: FileIndex,
         draft: Draft,
-    ) -> Result<Vec<(LogId, Segment)>, Failed> {
+    ) -> Result<Vec<(LogId, Segment)>, RewriteError> {
         let Some((&id, others)) = files.split_first() else {
-            return Err(Failed::NotWorth);
+            return Err(RewriteError::TooLittleGain);
         };
-        if let Err(error) = self.files.hold(id).await {
+        if let Err(error) = self.files.begin_swap(id).await {
             self.claim.abandon(draft).await;
             return Err(error.into());
         }
         let before = self.files.closed_len(id);
         // A closing shard unregisters its logs, so the copy may have omitted live batches.
-        if self.garbage.ended.is_cancelled() {
-            self.files.kept(id);
+        if self.reclaim.stopped.is_cancelled() {
+            self.files.swap_failed(id);
             self.claim.abandon(draft).await;
-            return Err(Failed::Ended);
+            return Err(RewriteError::Closed);
         }
         match self.claim.finish(draft, &path(id)).await {
             Ok(()) => {
                 let mut freed = before;
                 for other in others {
                     freed = freed.saturating_add(self.files.closed_len(*other));
-                    self.files.count(*other);
+                    self.files.mark_counted(*other);
                 }
                 freed = freed.saturating_sub(closed.len);
                 tracing::debug!(path = %path(id), freed, "rewrote a journal file");
@@ -438,35 +454,35 @@ impl Rewriter {
                 // After a merge the writer updates the segments, because it holds the file
                 // refcounts.
                 if others.is_empty() {
-                    self.summarise(&logs);
+                    self.update_segments(&logs);
                 }
-                let doomed = self.files.swapped(id, closed, index);
+                let must_delete = self.files.swap_done(id, closed, index);
                 let counters = &self.config.counters;
                 counters.rewrites.fetch_add(1, Ordering::Relaxed);
                 counters.freed_bytes.fetch_add(freed, Ordering::Relaxed);
-                self.remove_if(doomed, id).await;
+                self.remove_if(must_delete, id).await;
                 Ok(logs)
             }
             // Readers keep their handle to the old file, whether or not it was replaced.
             Err(OwnedError::MaybeApplied(error)) => {
-                self.remove_if(self.files.unsure(id), id).await;
-                Err(Failed::Unsure(error))
+                self.remove_if(self.files.swap_in_doubt(id), id).await;
+                Err(RewriteError::InDoubt(error))
             }
             // The new owner cleans up.
             Err(OwnedError::Stale) => {
-                self.files.kept(id);
-                Err(Failed::Ended)
+                self.files.swap_failed(id);
+                Err(RewriteError::Closed)
             }
             Err(error) => {
-                self.remove_if(self.files.kept(id), id).await;
+                self.remove_if(self.files.swap_failed(id), id).await;
                 Err(error.into())
             }
         }
     }
 
-    /// Requests the deletion of a file that became unreferenced (`doomed`) during its rewrite.
-    async fn remove_if(&self, doomed: bool, id: FileId) {
-        if doomed && self.keeper.send(Job::Remove(id, None)).await.is_err() {
+    /// Requests the deletion of a file that became unreferenced (`must_delete`) during its rewrite.
+    async fn remove_if(&self, must_delete: bool, id: FileId) {
+        if must_delete && self.housekeeping.send(Job::Remove(id, None)).await.is_err() {
             tracing::debug!("cleanup task has stopped; the shard's next owner will clean up");
         }
     }

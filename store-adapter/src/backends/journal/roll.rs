@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 use super::FlushPolicy;
 use super::extents::FileIndex;
 use super::file::{FileHeader, FileId};
-use super::files::{Closed, journal_dir, path};
+use super::files::{ClosedFile, journal_dir, path};
 use super::keeper::Job;
 use super::newest;
 use super::owned_error;
-use super::queue::{Reply, answer};
-use super::recovery::{Current, begin_file};
+use super::queue::{Reply, respond};
+use super::recovery::{ActiveFile, init_file};
 use super::round::footer;
 use super::writer::Writer;
 use crate::store::StoreError;
@@ -24,7 +24,7 @@ impl Writer {
     /// (INV-S3).
     pub(super) async fn roll(&mut self) -> Result<(), VolumeError> {
         let old = self.current.id;
-        let volume = Arc::clone(self.parts.files.volume());
+        let volume = Arc::clone(self.deps.files.volume());
         let id = FileId {
             seq: old.seq.saturating_add(1),
             ..old
@@ -34,7 +34,7 @@ impl Writer {
             first_lsn: self.current.first_lsn.saturating_add(self.current.position),
             previous_len: self.current.position,
             rewritten: None,
-            unsynced: self.parts.config.flush == FlushPolicy::Os,
+            unsynced: self.deps.config.flush == FlushPolicy::Os,
         };
         if header.unsynced {
             // The new file records this file's length and the logs' offsets. If the new file
@@ -49,35 +49,35 @@ impl Writer {
             }
             outcome => outcome?,
         };
-        let next = match begin_file(&volume, &file, header, &self.table).await {
+        let next = match init_file(&volume, &file, header, &self.table).await {
             Ok(next) => next,
             Err(error) => {
                 self.abandon(id).await.unwrap_or_default();
                 return Err(error);
             }
         };
-        self.witness(id).await?;
-        self.parts.files.add_handle(id, file);
+        self.record_newest(id).await?;
+        self.deps.files.add_handle(id, file);
         let before = std::mem::replace(&mut self.current, next);
-        *self.garbage.current.lock() = Arc::clone(&self.current.file);
-        self.garbage.written.store(0, Ordering::Relaxed);
+        *self.reclaim.current.lock() = Arc::clone(&self.current.file);
+        self.reclaim.written.store(0, Ordering::Relaxed);
         let index = self.active_index();
-        let mut closed = Closed {
+        let mut closed = ClosedFile {
             len: before.position,
             footer: false,
         };
-        if std::mem::take(&mut self.must_leave) {
-            self.unsure.insert(old);
+        if std::mem::take(&mut self.must_roll) {
+            self.footerless.insert(old);
         } else if let Some(len) = write_footer(&before, &index).await {
-            closed = Closed { len, footer: true };
-            self.keep(Job::Sync(before.file)).await;
+            closed = ClosedFile { len, footer: true };
+            self.send_job(Job::Sync(before.file)).await;
         }
         let users = self.seal_logs(old, closed, index);
         if users == 0 {
             self.remove_files(vec![old]).await;
         } else {
             self.refs.insert(old, users);
-            self.garbage.more.notify_one();
+            self.reclaim.wake.notify_one();
         }
         Ok(())
     }
@@ -88,13 +88,13 @@ impl Writer {
             0 => Ok(()),
             _ => self.roll().await,
         };
-        answer(reply, outcome.map_err(|error| super::volume_error(&error)));
+        respond(reply, outcome.map_err(|error| super::volume_error(&error)));
     }
 
     /// Records the new file in `newest.json`. If the outcome is unknown, the file can be neither
     /// used nor deleted, so the shard closes and the next recovery resolves it.
-    async fn witness(&self, id: FileId) -> Result<(), VolumeError> {
-        let error = match newest::witness(&self.claim, id).await {
+    async fn record_newest(&self, id: FileId) -> Result<(), VolumeError> {
+        let error = match newest::record(&self.claim, id).await {
             Ok(()) => return Ok(()),
             Err(OwnedError::NotApplied(error)) => {
                 self.abandon(id).await.unwrap_or_default();
@@ -122,7 +122,7 @@ impl Writer {
     /// the file may exist, the previous file must not grow, because this header records its length.
     /// The name must also not be reused while the deletion may still take effect.
     async fn abandon(&self, id: FileId) -> Result<(), VolumeError> {
-        let volume = self.parts.files.volume();
+        let volume = self.deps.files.volume();
         let removed = async {
             volume.remove(&path(id)).await?;
             volume.sync_dir(&journal_dir(id.shard)).await
@@ -147,14 +147,14 @@ impl Writer {
 
     /// Registers `file` as closed and replaces each log's extents in it with a summary. Returns the
     /// number of logs with batches in the file.
-    fn seal_logs(&self, file: FileId, closed: Closed, index: FileIndex) -> usize {
-        self.parts.files.add(file, closed, Some(index));
+    fn seal_logs(&self, file: FileId, closed: ClosedFile, index: FileIndex) -> usize {
+        self.deps.files.add(file, closed, Some(index));
         let sealed = self.logs.values().map(|log| log.index.write().seal());
         sealed.filter(|sealed| *sealed).count()
     }
 
     pub(super) async fn close(mut self, reply: Reply<()>) {
-        let outcome = if self.must_leave {
+        let outcome = if self.must_roll {
             Ok(())
         } else {
             let index = self.active_index();
@@ -166,16 +166,16 @@ impl Writer {
             .queue
             .close(&StoreError::Offline("the shard is closed".to_owned()));
         // Stop the rewriter first: with the logs unregistered, every file would look unused.
-        self.garbage.ended.cancel();
-        self.parts.registry.remove_shard(self.shard.id);
+        self.reclaim.stopped.cancel();
+        self.deps.registry.remove_shard(self.shard.id);
         self.logs.clear();
-        answer(reply, outcome.map_err(|error| super::volume_error(&error)));
+        respond(reply, outcome.map_err(|error| super::volume_error(&error)));
     }
 }
 
 /// Writes the footer after the data of `current`, without a sync. Returns the footer's end
 /// position, or `None` if the write failed.
-async fn write_footer(current: &Current, index: &FileIndex) -> Option<u64> {
+async fn write_footer(current: &ActiveFile, index: &FileIndex) -> Option<u64> {
     let position = current.position;
     let payload = index.encode_footer(position);
     let parts = footer(payload, current.id.seed(), position);

@@ -3,58 +3,58 @@
 
 use super::files::path;
 use super::queue::Queued;
-use super::writer::{Parts, Writer};
+use super::writer::{Writer, WriterDeps};
 use crate::store::StoreError;
 use crate::volume::{Reserve, VolumeError};
 
 /// Maximum bytes preallocated beyond a write. Preallocation detects a full disk before writing.
-const RESERVE_STEP: u64 = 8 << 20;
+const PREALLOCATE_STEP: u64 = 8 << 20;
 
-impl Parts {
+impl WriterDeps {
     /// Limits the journal file size on a small volume, so that a rewrite fits in the reserve.
     /// Applies only to the automatic reserve, [`Reserve::Part`].
     pub(super) async fn fit_files_to_volume(&mut self) {
         if self.config.reserve == Reserve::Part
             && let Ok(space) = self.files.volume().space().await
         {
-            let most = Reserve::file_bytes_max(space);
-            self.config.segment_bytes = self.config.segment_bytes.min(most);
+            let max_bytes = Reserve::file_bytes_max(space);
+            self.config.segment_bytes = self.config.segment_bytes.min(max_bytes);
         }
     }
 }
 
 impl Writer {
-    /// The error for the appends in `taken` if free space has fallen below the reserve. Appends
+    /// The error for the appends in `commands` if free space has fallen below the reserve. Appends
     /// that fit in preallocated space still succeed, as do commands that append nothing.
-    pub(super) async fn no_room_for(&self, taken: &[Queued]) -> Option<StoreError> {
-        let bytes = taken.iter().map(|queued| queued.command.append_bytes());
+    pub(super) async fn reserve_error(&self, commands: &[Queued]) -> Option<StoreError> {
+        let bytes = commands.iter().map(|queued| queued.command.append_bytes());
         let bytes: usize = bytes.sum();
         let end = self.current.position.saturating_add(bytes as u64);
-        let reserve = self.parts.config.reserve;
+        let reserve = self.deps.config.reserve;
         if bytes == 0 || end <= self.current.allocated || reserve == Reserve::None {
             return None;
         }
-        let space = self.parts.files.volume().space().await;
-        if !space.is_ok_and(|space| reserve.is_touched(space)) {
+        let space = self.deps.files.volume().space().await;
+        if !space.is_ok_and(|space| reserve.is_breached(space)) {
             return None;
         }
         let path = path(self.current.id).to_string();
-        if let Some(space) = &self.parts.config.space {
-            space.refused(&path);
+        if let Some(space) = &self.deps.config.space {
+            space.mark_full(&path);
         }
-        self.garbage.more.notify_one();
+        self.reclaim.wake.notify_one();
         Some(StoreError::Full { path })
     }
 
     /// Preallocates `len` bytes for a group commit, and one step more if there is space.
-    pub(super) async fn reserve(&mut self, len: u64) -> Result<(), StoreError> {
+    pub(super) async fn preallocate(&mut self, len: u64) -> Result<(), StoreError> {
         let end = self.current.position.saturating_add(len);
         if end <= self.current.allocated {
             return Ok(());
         }
-        let segment = self.parts.config.segment_bytes;
+        let segment = self.deps.config.segment_bytes;
         // Keep the step small: the last one uses up reserve that a file rewrite needs.
-        let step = RESERVE_STEP.min(segment / 8);
+        let step = PREALLOCATE_STEP.min(segment / 8);
         // Stop at the roll size: space allocated past it is wasted until the file is deleted.
         let ahead = end.saturating_add(step).min(segment.max(end));
         for wanted in [ahead, end] {
@@ -69,8 +69,8 @@ impl Writer {
             }
         }
         let path = path(self.current.id).to_string();
-        if let Some(space) = &self.parts.config.space {
-            space.refused(&path);
+        if let Some(space) = &self.deps.config.space {
+            space.mark_full(&path);
         }
         Err(StoreError::Full { path })
     }

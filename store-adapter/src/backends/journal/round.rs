@@ -10,8 +10,8 @@ use smallvec::{SmallVec, smallvec};
 use super::file::Seed;
 use super::frame::{BATCH_PREFIX_LEN, CONTROL_PAYLOAD_MAX, FRAME_HEADER_LEN, Frame, Kind, NO_LOG};
 use super::index::Anchor;
-use super::payload::Round;
-use super::queue::{Command, Queued, Reply, answer};
+use super::payload::CommitPayload;
+use super::queue::{Command, Queued, Reply, respond};
 use super::table::{Entry, Staged, Table, to_catalogue};
 use crate::ids::{LeaderEpoch, LogId};
 use crate::record::batch::{HEADER_LEN, StampedBatch};
@@ -51,8 +51,8 @@ impl Pending {
     /// Replies with `error`.
     pub(crate) fn fail(self, error: StoreError) {
         match self {
-            Self::Done(reply) => answer(reply, Err(error)),
-            Self::Acquired(_, reply) => answer(reply, Err(error)),
+            Self::Done(reply) => respond(reply, Err(error)),
+            Self::Acquired(_, reply) => respond(reply, Err(error)),
         }
     }
 }
@@ -109,20 +109,20 @@ impl Plan {
             Command::Group(ops, reply) => {
                 let failed = |op: &Op| failed_until(op.log()) >= queued.number;
                 let outcome = if ops.iter().any(failed) {
-                    Err(self.behind_a_failure(table, &ops))
+                    Err(self.error_after_failure(table, &ops))
                 } else {
-                    self.group(table, ops, max_append)
+                    self.add_group(table, ops, max_append)
                 };
-                self.decide(outcome, reply);
+                self.finish_group(outcome, reply);
             }
             Command::Create(log, name, reply) => {
                 if self.staged.get(table, log).is_none() {
                     let entry = Entry::new(name.as_str().into(), 0);
                     self.staged.set(log, Some(entry));
                     let frame = Frame::new(Kind::Create, log);
-                    self.one(frame, Bytes::from(name));
+                    self.add_frame(frame, Bytes::from(name));
                 }
-                self.decide(Ok(()), reply);
+                self.finish_group(Ok(()), reply);
             }
             Command::Delete(topic, reply) => {
                 let range = LogId {
@@ -139,10 +139,10 @@ impl Plan {
                 for log in logs {
                     if self.staged.get(table, log).is_some() {
                         self.staged.set(log, None);
-                        self.one(Frame::new(Kind::Delete, log), Bytes::new());
+                        self.add_frame(Frame::new(Kind::Delete, log), Bytes::new());
                     }
                 }
-                self.decide(Ok(()), reply);
+                self.finish_group(Ok(()), reply);
             }
             Command::Acquire(log, epoch, reply) => match self.acquire(table, log, epoch) {
                 Ok(()) => {
@@ -151,24 +151,24 @@ impl Plan {
                 }
                 Err(error) => {
                     self.staged.undo_group();
-                    answer(reply, Err(error));
+                    respond(reply, Err(error));
                 }
             },
             #[cfg(feature = "sled")]
             Command::Replace(_, reply) => {
-                answer(
+                respond(
                     reply,
                     Err(StoreError::Unsupported("replacing stored batches")),
                 );
             }
             Command::Close(reply)
             | Command::Roll(reply)
-            | Command::Keep(_, reply)
-            | Command::Join(_, reply) => answer(reply, Ok(())),
+            | Command::Retain(_, reply)
+            | Command::ApplyMerge(_, reply) => respond(reply, Ok(())),
         }
     }
 
-    fn decide(&mut self, outcome: Result<(), StoreError>, reply: Reply<()>) {
+    fn finish_group(&mut self, outcome: Result<(), StoreError>, reply: Reply<()>) {
         match outcome {
             Ok(()) => {
                 self.staged.keep_group();
@@ -176,13 +176,13 @@ impl Plan {
             }
             Err(error) => {
                 self.staged.undo_group();
-                answer(reply, Err(error));
+                respond(reply, Err(error));
             }
         }
     }
 
     /// The error for operations that were queued after a failed write to one of their logs.
-    fn behind_a_failure(&self, table: &Table, ops: &[Op]) -> StoreError {
+    fn error_after_failure(&self, table: &Table, ops: &[Op]) -> StoreError {
         for op in ops {
             if let (Op::Append(append), Some(entry)) = (op, self.staged.get(table, op.log()))
                 && append.expect_end != entry.bounds.end
@@ -194,7 +194,7 @@ impl Plan {
         StoreError::Unavailable("an earlier queued write to this log failed".to_owned())
     }
 
-    fn group(&mut self, table: &Table, ops: Vec<Op>, max: usize) -> Result<(), StoreError> {
+    fn add_group(&mut self, table: &Table, ops: Vec<Op>, max: usize) -> Result<(), StoreError> {
         let mut frames = SmallVec::new();
         let first = ops.first().map(Op::log);
         let same = ops.iter().all(|op| Some(op.log()) == first);
@@ -228,7 +228,7 @@ impl Plan {
 
     fn acquire(&mut self, table: &Table, log: LogId, epoch: LeaderEpoch) -> Result<(), StoreError> {
         let entry = self.staged.change(table, log)?;
-        if let Some(error) = &entry.damaged {
+        if let Some(error) = &entry.corruption {
             return Err(error.clone());
         }
         if entry.epoch > Some(epoch) {
@@ -243,11 +243,11 @@ impl Plan {
             base: entry.bounds.end,
             ..Frame::new(Kind::Fence, log)
         };
-        self.one(frame, Bytes::new());
+        self.add_frame(frame, Bytes::new());
         Ok(())
     }
 
-    fn one(&mut self, mut frame: Frame, payload: Bytes) {
+    fn add_frame(&mut self, mut frame: Frame, payload: Bytes) {
         frame.payload_len = u32::try_from(payload.len()).unwrap_or(u32::MAX);
         self.units.push(Unit {
             log: Some(frame.log),
@@ -258,12 +258,12 @@ impl Plan {
     /// Encodes the group commit for position `start` of a file. `seed` is the file's checksum seed,
     /// and `first_lsn` the log sequence number of its position 0.
     pub(crate) fn encode(&mut self, seed: Seed, start: u64, first_lsn: u64) -> Encoded {
-        self.gather();
+        self.sort_by_log();
         let mut out = Encoder::new(seed, start, &self.units);
         for (frame, body) in self.units.iter().flat_map(|unit| &unit.frames) {
             if frame.kind == Kind::Create {
                 let lsn = first_lsn.saturating_add(out.position);
-                self.staged.set_birth(frame.log, lsn);
+                self.staged.set_create_lsn(frame.log, lsn);
             }
             out.frame(frame, body);
         }
@@ -271,7 +271,7 @@ impl Plan {
     }
 
     /// Sorts the units by log, without moving any across a unit that spans several logs.
-    fn gather(&mut self) {
+    fn sort_by_log(&mut self) {
         for run in self
             .units
             .chunk_by_mut(|a, b| a.log.is_some() && b.log.is_some())
@@ -350,7 +350,7 @@ struct Encoder {
     position: u64,
     arena: BytesMut,
     /// Records that were not copied, each with the arena offset at which it is inserted.
-    cuts: Vec<(usize, Bytes)>,
+    uncopied: Vec<(usize, Bytes)>,
     crc: u32,
     frames: u32,
     appends: Vec<(Frame, u64)>,
@@ -361,7 +361,7 @@ impl Encoder {
         let frames = units.iter().flat_map(|unit| &unit.frames);
         let bytes = frames
             .clone()
-            .map(|(_, body)| FRAME_HEADER_LEN + copied(body));
+            .map(|(_, body)| FRAME_HEADER_LEN + arena_len(body));
         let count = frames.count();
         let commit = FRAME_HEADER_LEN + 4 + count * 28;
         Self {
@@ -369,7 +369,7 @@ impl Encoder {
             start,
             position: start,
             arena: BytesMut::with_capacity(bytes.sum::<usize>() + commit),
-            cuts: Vec::new(),
+            uncopied: Vec::new(),
             crc: 0,
             frames: 0,
             appends: Vec::with_capacity(count),
@@ -390,7 +390,7 @@ impl Encoder {
                 if records.len() <= COPY_MAX {
                     self.arena.put_slice(records);
                 } else {
-                    self.cuts.push((self.arena.len(), records.clone()));
+                    self.uncopied.push((self.arena.len(), records.clone()));
                 }
                 self.appends.push((*frame, self.position));
             }
@@ -401,7 +401,7 @@ impl Encoder {
     }
 
     fn finish(mut self, ends: Vec<(LogId, i64)>) -> Encoded {
-        let payload = Round {
+        let payload = CommitPayload {
             crc: self.crc,
             ends,
         }
@@ -415,9 +415,9 @@ impl Encoder {
         let crc = commit.encode(self.seed, self.position, &payload, &mut self.arena);
         self.arena.put_slice(&payload);
         let arena = self.arena.freeze();
-        let mut parts = Vec::with_capacity(2 * self.cuts.len() + 1);
+        let mut parts = Vec::with_capacity(2 * self.uncopied.len() + 1);
         let mut from = 0;
-        for (upto, records) in self.cuts {
+        for (upto, records) in self.uncopied {
             parts.push(arena.slice(from..upto));
             parts.push(records);
             from = upto;
@@ -437,7 +437,7 @@ impl Encoder {
 }
 
 /// Bytes of `body` that go into the arena.
-fn copied(body: &Body) -> usize {
+fn arena_len(body: &Body) -> usize {
     match body {
         Body::Bytes(payload) => payload.len(),
         Body::Batch(batch) if batch.records().len() <= COPY_MAX => batch.total_len(),

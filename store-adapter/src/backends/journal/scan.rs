@@ -15,7 +15,7 @@ use super::extents::{TRAILER_LEN, footer_position};
 use super::file::{FILE_HEADER_LEN, Seed};
 use super::frame::{self, Check, FRAME_HEADER_LEN, Frame, Kind};
 use super::index::Anchor;
-use super::payload::Round;
+use super::payload::CommitPayload;
 use crate::ids::LogId;
 use crate::volume::{VolumeError, VolumeFile};
 
@@ -28,7 +28,7 @@ const CATALOGUE_END: u64 = FRAME_HEADER_LEN as u64 + 4;
 
 /// A valid frame and its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct ScannedFrame {
     /// Start position in the file.
     pub(crate) position: u64,
     /// The frame header.
@@ -39,23 +39,23 @@ pub(crate) struct Found {
 
 /// A group commit read from a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct FoundRound {
+pub(crate) struct ScannedCommit {
     /// Start position in the file.
     pub(crate) start: u64,
     /// The valid frames, in order.
-    pub(crate) frames: Vec<Found>,
+    pub(crate) frames: Vec<ScannedFrame>,
     /// Append frames with a valid header and a corrupt batch.
     pub(crate) bad_batches: Vec<Frame>,
     /// End offsets of the logs it wrote to; `None` if the commit frame is lost.
     pub(crate) ends: Option<Vec<(LogId, i64)>>,
     /// Position of the first corrupt frame, if any.
-    pub(crate) damaged_at: Option<u64>,
+    pub(crate) corrupt_at: Option<u64>,
 }
 
-impl FoundRound {
+impl ScannedCommit {
     /// Whether this is a complete, intact checkpoint.
     pub(crate) fn is_checkpoint(&self) -> bool {
-        self.has_catalogue() && self.damaged_at.is_none()
+        self.has_catalogue() && self.corrupt_at.is_none()
     }
 
     /// Whether the frames form a complete catalog.
@@ -82,7 +82,7 @@ pub(crate) struct End {
     /// End position of the last accepted group commit.
     pub(crate) data_end: u64,
     /// Start position of the last accepted group commit; `data_end` if there is none.
-    pub(crate) last_round: u64,
+    pub(crate) last_commit: u64,
     /// Size of the torn tail in bytes.
     pub(crate) torn_bytes: u64,
     /// Whether the tail has later group commits, so acknowledged but unsynced writes were lost.
@@ -93,7 +93,7 @@ pub(crate) struct End {
 
 impl End {
     /// Logs the lost writes or torn tail of the file at `path`, if any.
-    pub(crate) fn tell(&self, path: &str) {
+    pub(crate) fn log(&self, path: &str) {
         if self.lost {
             let (at, bytes) = (self.data_end, self.torn_bytes);
             let what = "acknowledged writes were lost because flush.policy=os had not synced them";
@@ -110,7 +110,7 @@ impl End {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     /// A group commit.
-    Round(FoundRound),
+    Commit(ScannedCommit),
     /// The end of the data.
     End(End),
 }
@@ -125,13 +125,13 @@ pub(crate) struct Scanner<'a> {
     /// Whether `limit` is the file's data length, not just its size.
     exact: bool,
     /// Whether to return batch payloads, as slices of the read buffer.
-    keeps: bool,
+    keep_batches: bool,
     /// Whether group commits after the checkpoints were written without a sync between them.
     unsynced: bool,
     /// Number of group commits read so far.
-    rounds: usize,
+    commits: usize,
     position: u64,
-    last_round: u64,
+    last_commit: u64,
     anchor: Option<Anchor>,
     window: Bytes,
     window_at: u64,
@@ -146,18 +146,18 @@ impl<'a> Scanner<'a> {
     /// Makes the scanner return batch payloads too.
     pub(crate) fn keeping_batches(self) -> Self {
         Self {
-            keeps: true,
+            keep_batches: true,
             ..self
         }
     }
 
     /// Resumes the scan after the group commit that `anchor` ends.
-    pub(crate) fn behind(self, anchor: Anchor) -> Self {
+    pub(crate) fn resume_after(self, anchor: Anchor) -> Self {
         Self {
             position: anchor.end,
-            last_round: anchor.end,
+            last_commit: anchor.end,
             anchor: Some(anchor),
-            rounds: CHECKPOINTS,
+            commits: CHECKPOINTS,
             ..self
         }
     }
@@ -174,11 +174,11 @@ impl<'a> Scanner<'a> {
             seed,
             limit,
             exact,
-            keeps: false,
+            keep_batches: false,
             unsynced: false,
-            rounds: 0,
+            commits: 0,
             position,
-            last_round: position,
+            last_commit: position,
             anchor: None,
             window: Bytes::new(),
             window_at: 0,
@@ -188,12 +188,12 @@ impl<'a> Scanner<'a> {
     /// Returns the next group commit, or the end of the data.
     pub(crate) async fn next(&mut self) -> Result<Step, VolumeError> {
         let start = self.position;
-        let mut round = FoundRound {
+        let mut commit = ScannedCommit {
             start,
             frames: Vec::new(),
             bad_batches: Vec::new(),
             ends: None,
-            damaged_at: None,
+            corrupt_at: None,
         };
         let mut crc = 0;
         let mut at = start;
@@ -203,53 +203,53 @@ impl<'a> Scanner<'a> {
             };
             match frame.kind {
                 Kind::Commit => {
-                    let found = self.found(at, frame).await?;
-                    let Some(ends) = closes(&found, start, round.frames.len(), crc) else {
+                    let found = self.load_frame(at, frame).await?;
+                    let Some(ends) = verify_commit(&found, start, commit.frames.len(), crc) else {
                         break;
                     };
-                    round.ends = Some(ends);
+                    commit.ends = Some(ends);
                     self.position = at + frame.len();
-                    self.last_round = start;
-                    self.rounds += 1;
+                    self.last_commit = start;
+                    self.commits += 1;
                     self.anchor = Some(Anchor {
                         position: at,
                         end: self.position,
                         crc: frame_crc,
                     });
-                    return Ok(Step::Round(round));
+                    return Ok(Step::Commit(commit));
                 }
                 Kind::Footer => break,
                 _ => {
                     crc = crc32c::crc32c_append(crc, &frame_crc.to_be_bytes());
-                    round.frames.push(self.found(at, frame).await?);
+                    commit.frames.push(self.load_frame(at, frame).await?);
                     at += frame.len();
                 }
             }
         }
-        let ended = round.frames.is_empty() && (at >= self.limit || self.is_footer(at).await?);
-        let in_order = !self.unsynced || self.rounds < CHECKPOINTS;
-        let later = !ended && (self.exact || self.later_round(at).await?);
+        let ended = commit.frames.is_empty() && (at >= self.limit || self.is_footer(at).await?);
+        let in_order = !self.unsynced || self.commits < CHECKPOINTS;
+        let later = !ended && (self.exact || self.has_later_commit(at).await?);
         if !later || !(self.exact || in_order) {
             return Ok(Step::End(self.end(ended, later)));
         }
-        self.rounds += 1;
-        round.damaged_at = Some(at);
-        self.salvage(at, &mut round).await?;
-        if round.has_catalogue() && self.position == at + CATALOGUE_END {
+        self.commits += 1;
+        commit.corrupt_at = Some(at);
+        self.salvage(at, &mut commit).await?;
+        if commit.has_catalogue() && self.position == at + CATALOGUE_END {
             // Only the checkpoint's commit frame is lost, and it lists no logs.
-            round.ends = Some(Vec::new());
+            commit.ends = Some(Vec::new());
         }
-        self.last_round = start;
-        Ok(Step::Round(round))
+        self.last_commit = start;
+        Ok(Step::Commit(commit))
     }
 
-    fn end(&self, in_order: bool, lost: bool) -> End {
+    fn end(&self, clean: bool, lost: bool) -> End {
         End {
             lost,
             data_end: self.position,
-            last_round: self.last_round,
+            last_commit: self.last_commit,
             anchor: self.anchor.filter(|anchor| anchor.end == self.position),
-            torn_bytes: if in_order {
+            torn_bytes: if clean {
                 0
             } else {
                 self.limit.saturating_sub(self.position)
@@ -269,7 +269,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Whether the file has the commit frame of a group commit that started after `at`.
-    async fn later_round(&mut self, mut at: u64) -> Result<bool, VolumeError> {
+    async fn has_later_commit(&mut self, mut at: u64) -> Result<bool, VolumeError> {
         while let Some(found) = self.find(at, true).await? {
             if u64::try_from(found.frame.base).is_ok_and(|start| start > at) {
                 return Ok(true);
@@ -280,13 +280,17 @@ impl<'a> Scanner<'a> {
     }
 
     /// Collects the frames of `round` that survive the corruption at `at`, and moves past `round`.
-    async fn salvage(&mut self, mut at: u64, round: &mut FoundRound) -> Result<(), VolumeError> {
+    async fn salvage(
+        &mut self,
+        mut at: u64,
+        commit: &mut ScannedCommit,
+    ) -> Result<(), VolumeError> {
         loop {
             if at < self.limit
                 && let Check::BadBatch(frame) = self.check(at).await?
                 && at + frame.len() <= self.limit
             {
-                round.bad_batches.push(frame);
+                commit.bad_batches.push(frame);
                 at += frame.len();
                 continue;
             }
@@ -296,19 +300,19 @@ impl<'a> Scanner<'a> {
             };
             let end = found.position + found.frame.len();
             if found.frame.kind != Kind::Commit {
-                round.frames.push(found);
+                commit.frames.push(found);
                 at = end;
                 continue;
             }
             let begins = u64::try_from(found.frame.base).unwrap_or(0);
-            if begins > round.start {
+            if begins > commit.start {
                 // This commit frame belongs to a later group commit, so the current one's is lost.
-                round.frames.retain(|found| found.position < begins);
+                commit.frames.retain(|found| found.position < begins);
                 self.position = begins;
                 return Ok(());
             }
-            if begins == round.start {
-                round.ends = Round::decode(&found.payload).map(|round| round.ends);
+            if begins == commit.start {
+                commit.ends = CommitPayload::decode(&found.payload).map(|round| round.ends);
                 self.position = end;
                 return Ok(());
             }
@@ -317,7 +321,11 @@ impl<'a> Scanner<'a> {
     }
 
     /// Finds the first valid frame at or after `at`; only commit frames if `commits` is set.
-    async fn find(&mut self, mut at: u64, commits: bool) -> Result<Option<Found>, VolumeError> {
+    async fn find(
+        &mut self,
+        mut at: u64,
+        commits: bool,
+    ) -> Result<Option<ScannedFrame>, VolumeError> {
         while at + FRAME_HEADER_LEN as u64 <= self.limit {
             let bytes = self.bytes(at, FRAME_HEADER_LEN).await?;
             if bytes.len() < FRAME_HEADER_LEN {
@@ -341,16 +349,20 @@ impl<'a> Scanner<'a> {
                 continue;
             }
             if let Check::Good(frame, _) = self.check(at).await? {
-                return Ok(Some(self.found(at, frame).await?));
+                return Ok(Some(self.load_frame(at, frame).await?));
             }
             at += 1;
         }
         Ok(None)
     }
 
-    async fn found(&mut self, position: u64, frame: Frame) -> Result<Found, VolumeError> {
+    async fn load_frame(
+        &mut self,
+        position: u64,
+        frame: Frame,
+    ) -> Result<ScannedFrame, VolumeError> {
         let payload = match frame.kind {
-            Kind::Append if self.keeps => {
+            Kind::Append if self.keep_batches => {
                 let end = FRAME_HEADER_LEN + frame.payload_len as usize;
                 let bytes = self.bytes(position, end).await?;
                 bytes.slice(FRAME_HEADER_LEN.min(bytes.len())..end.min(bytes.len()))
@@ -363,7 +375,7 @@ impl<'a> Scanner<'a> {
                 Bytes::copy_from_slice(&bytes[FRAME_HEADER_LEN..FRAME_HEADER_LEN + len])
             }
         };
-        Ok(Found {
+        Ok(ScannedFrame {
             position,
             frame,
             payload,
@@ -405,12 +417,12 @@ impl<'a> Scanner<'a> {
 
     /// Returns at least `len` bytes from `at`, or fewer at the limit.
     async fn bytes(&mut self, at: u64, len: usize) -> Result<Bytes, VolumeError> {
-        let held = at
+        let cached = at
             .checked_sub(self.window_at)
             .and_then(|skip| usize::try_from(skip).ok())
             .filter(|skip| *skip < self.window.len());
         let left = usize::try_from(self.limit.saturating_sub(at)).unwrap_or(usize::MAX);
-        if let Some(skip) = held
+        if let Some(skip) = cached
             && self.window.len() - skip >= len.min(left)
         {
             return Ok(self.window.slice(skip..));
@@ -422,11 +434,16 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// The end offsets in `commit`, if it matches the group commit's start, frame count and CRC.
-fn closes(commit: &Found, start: u64, frames: usize, crc: u32) -> Option<Vec<(LogId, i64)>> {
-    let round = Round::decode(&commit.payload)?;
-    let right = u64::try_from(commit.frame.base) == Ok(start)
-        && usize::try_from(commit.frame.last_delta) == Ok(frames)
-        && round.crc == crc;
-    right.then_some(round.ends)
+/// The end offsets in `commit_frame`, if it matches the group commit's start, frame count and CRC.
+fn verify_commit(
+    commit_frame: &ScannedFrame,
+    start: u64,
+    frames: usize,
+    crc: u32,
+) -> Option<Vec<(LogId, i64)>> {
+    let payload = CommitPayload::decode(&commit_frame.payload)?;
+    let valid = u64::try_from(commit_frame.frame.base) == Ok(start)
+        && usize::try_from(commit_frame.frame.last_delta) == Ok(frames)
+        && payload.crc == crc;
+    valid.then_some(payload.ends)
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::file::FileId;
-use super::read::Read;
+use super::read::FileScan;
 use super::sources::Source;
 use super::table::Table;
 
@@ -17,32 +17,32 @@ use super::table::Table;
 /// While a log is corrupt, an operator may restore files. All known lengths are then kept, and a
 /// file is not sealed merely at the length that could be read: that length may miss truncated data,
 /// or include a failed group commit.
-pub(super) fn next(
+pub(super) fn compute(
     before: &BTreeMap<String, u64>,
     own: FileId,
-    (sources, reads): (&[Source], &[Read]),
+    (sources, scans): (&[Source], &[FileScan]),
     table: &Table,
 ) -> BTreeMap<String, u64> {
-    if table.values().all(|entry| entry.damaged.is_none()) {
-        return reads
+    if table.values().all(|entry| entry.corruption.is_none()) {
+        return scans
             .iter()
-            .map(|read| (read.id.name(), read.closed.len))
+            .map(|scan| (scan.id.name(), scan.closed.len))
             .collect();
     }
     let mut seals = before.clone();
     // An abandoned file may have had the same name.
     seals.remove(&own.name());
-    for read in reads {
-        let at = sources.binary_search_by_key(&read.id, |source| source.id);
+    for scan in scans {
+        let at = sources.binary_search_by_key(&scan.id, |source| source.id);
         let Some(source) = at.ok().and_then(|at| sources.get(at)) else {
             continue;
         };
-        if read.closed.footer || source.last_of_epoch {
-            seals.entry(read.id.name()).or_insert(read.closed.len);
+        if scan.closed.footer || source.last_of_epoch {
+            seals.entry(scan.id.name()).or_insert(scan.closed.len);
         }
-        let told = source.header.map(|header| header.previous_len);
-        if let (Some(seq), Some(len @ 1..)) = (read.id.seq.checked_sub(1), told) {
-            seals.entry(FileId { seq, ..read.id }.name()).or_insert(len);
+        let previous_len = source.header.map(|header| header.previous_len);
+        if let (Some(seq), Some(len @ 1..)) = (scan.id.seq.checked_sub(1), previous_len) {
+            seals.entry(FileId { seq, ..scan.id }.name()).or_insert(len);
         }
     }
     seals

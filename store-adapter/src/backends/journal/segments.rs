@@ -19,7 +19,7 @@ pub(crate) struct Segments(Vec<Block>);
 struct Block {
     /// All segments but the last. Each is a bit mask of the fields that differ from the prediction
     /// ([`successor`]), followed by the differences as varints.
-    packed: Vec<u8>,
+    encoded: Vec<u8>,
     last: Segment,
     len: usize,
 }
@@ -76,37 +76,37 @@ impl Block {
     /// `None` for no segments.
     fn of(segments: &[Segment]) -> Option<Self> {
         let (last, others) = segments.split_last()?;
-        let (mut packed, mut likely) = (Vec::new(), Fields::default());
+        let (mut encoded, mut predicted) = (Vec::new(), Fields::default());
         for fields in others.iter().map(fields) {
-            let mask = packed.len();
-            packed.push(0);
-            for (bit, (field, likely)) in fields.into_iter().zip(likely).enumerate() {
-                if field != likely {
-                    packed[mask] |= 1 << bit;
-                    put_varlong(field.wrapping_sub(likely), &mut packed);
+            let mask = encoded.len();
+            encoded.push(0);
+            for (bit, (field, predicted)) in fields.into_iter().zip(predicted).enumerate() {
+                if field != predicted {
+                    encoded[mask] |= 1 << bit;
+                    put_varlong(field.wrapping_sub(predicted), &mut encoded);
                 }
             }
-            likely = successor(fields);
+            predicted = successor(fields);
         }
         Some(Self {
             // A copy has no spare capacity.
-            packed: packed.clone(),
+            encoded: encoded.clone(),
             last: *last,
             len: segments.len(),
         })
     }
 
     fn iter(&self) -> impl Iterator<Item = Segment> {
-        let (mut packed, mut likely) = (&self.packed[..], Fields::default());
+        let (mut encoded, mut predicted) = (&self.encoded[..], Fields::default());
         let others = std::iter::from_fn(move || {
-            let mask = *packed.split_off_first()?;
-            let mut fields = likely;
+            let mask = *encoded.split_off_first()?;
+            let mut fields = predicted;
             for (bit, field) in fields.iter_mut().enumerate() {
                 if mask & (1 << bit) != 0 {
-                    *field = field.wrapping_add(get_varlong(&mut packed)?);
+                    *field = field.wrapping_add(get_varlong(&mut encoded)?);
                 }
             }
-            likely = successor(fields);
+            predicted = successor(fields);
             segment(fields)
         });
         others.chain([self.last])
@@ -148,10 +148,10 @@ impl Segments {
     }
 
     /// Replaces the segment of the same file, if there is one.
-    pub(crate) fn update(&mut self, now: Segment) {
-        self.edit_block(self.block_of(now.file), |all| {
-            if let Some(segment) = all.iter_mut().find(|segment| segment.file == now.file) {
-                *segment = now;
+    pub(crate) fn update(&mut self, updated: Segment) {
+        self.edit_block(self.block_of(updated.file), |all| {
+            if let Some(segment) = all.iter_mut().find(|segment| segment.file == updated.file) {
+                *segment = updated;
             }
         });
     }
@@ -187,13 +187,13 @@ impl Segments {
 mod tests {
     use super::*;
 
-    /// Ascending segments. With `wild`, every field jumps by any amount.
-    fn ascending(rng: &mut fastrand::Rng, count: usize, wild: bool) -> Vec<Segment> {
+    /// Ascending segments. With `jumps`, every field jumps by any amount.
+    fn ascending(rng: &mut fastrand::Rng, count: usize, jumps: bool) -> Vec<Segment> {
         let mut next = [3, 1, 1, 0, 0, 0, 1_790_000_000_000, 0];
         let one = |_| {
             let [_, assignment, instance, seq, base, last, time, bytes] = &mut next;
             (*time, *bytes) = (*time + rng.i64(0..60_000), rng.i64(500..50_000));
-            if wild && rng.bool() {
+            if jumps && rng.bool() {
                 *assignment += rng.i64(0..1 << 20);
                 (*instance, *seq) = (*instance + rng.i64(1..1 << 50), 0);
                 (*time, *bytes) = (rng.i64(i64::MIN..1 << 62), rng.i64(..));
@@ -207,7 +207,7 @@ mod tests {
         (0..count).map(one).collect()
     }
 
-    fn packed(all: &[Segment]) -> Segments {
+    fn encode_all(all: &[Segment]) -> Segments {
         let mut segments = Segments::default();
         for segment in all {
             segments.push(*segment);
@@ -216,12 +216,12 @@ mod tests {
     }
 
     #[test]
-    fn it_behaves_like_a_plain_list() {
+    fn segments_behave_like_a_vec() {
         for seed in 0..100 {
             let rng = &mut fastrand::Rng::with_seed(seed);
             let count = rng.usize(1..300);
             let mut all = ascending(rng, count, true);
-            let mut segments = packed(&all);
+            let mut segments = encode_all(&all);
             while let Some(one) = rng.choice(all.clone()) {
                 assert_eq!(segments.iter().collect::<Vec<_>>(), all, "seed {seed}");
                 assert_eq!(segments.last(), all.last().copied());
@@ -244,8 +244,8 @@ mod tests {
     #[test]
     fn a_segment_takes_at_most_twelve_bytes() {
         let all = ascending(&mut fastrand::Rng::with_seed(1), 1_000, false);
-        let Segments(blocks) = packed(&all);
-        let inside: usize = blocks.iter().map(|block| block.packed.capacity()).sum();
+        let Segments(blocks) = encode_all(&all);
+        let inside: usize = blocks.iter().map(|block| block.encoded.capacity()).sum();
         let bytes = inside + blocks.capacity() * size_of::<Block>();
         assert!(bytes <= 12 * all.len(), "{bytes}");
     }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use super::asked::Rewrites;
+use super::asked::CompactionQueue;
 use super::extents::LogIndex;
 use super::files::shard_dir;
 use super::queue::Queue;
-use crate::backends::shards::Written;
+use crate::backends::shards::QueuedShard;
 use crate::ids::{LogId, ShardId};
 use crate::store::registry::Registered;
 use crate::store::{Bounds, StoreError};
@@ -23,7 +23,7 @@ pub(crate) struct Shard {
     /// Commands for the writer. Closing this queue closes the shard.
     pub(crate) queue: Queue,
     /// Compaction requests for the rewriter.
-    pub(crate) rewrites: Rewrites,
+    pub(crate) compactions: CompactionQueue,
 }
 
 impl Shard {
@@ -32,7 +32,7 @@ impl Shard {
         Self {
             id,
             queue: Queue::new(queue_bytes),
-            rewrites: Rewrites::new(),
+            compactions: CompactionQueue::new(),
         }
     }
 
@@ -42,7 +42,7 @@ impl Shard {
     }
 }
 
-impl Written for Shard {
+impl QueuedShard for Shard {
     fn dir(id: ShardId) -> VolumePath {
         shard_dir(id)
     }
@@ -70,14 +70,14 @@ pub(crate) struct Log {
     /// Where its batches are stored.
     pub(crate) index: RwLock<LogIndex>,
     /// The error to return if the log is corrupt.
-    pub(crate) damaged: Option<StoreError>,
+    pub(crate) corruption: Option<StoreError>,
 }
 
 impl Log {
     /// Fails if the shard is closed or the log is corrupt.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         self.shard.check()?;
-        self.damaged.clone().map_or(Ok(()), Err)
+        self.corruption.clone().map_or(Ok(()), Err)
     }
 }
 

@@ -1,4 +1,5 @@
-//! Log compaction in the journal: rewrites files through each log's compaction filter ([`Sieve`]).
+//! Log compaction in the journal: rewrites files through each log's compaction filter
+//! ([`CompactionFilter`]).
 //!
 //! Files are processed in offset order, and a log's compaction stops at the first file that fails,
 //! because a record such as a tombstone must not be removed before the records it supersedes. A
@@ -13,38 +14,40 @@ use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
 use super::FlushPolicy;
-use super::asked::{Asked, closed};
-use super::copying::{Needed, Taker, bytes_of};
+use super::asked::{CompactionRequest, closed_error};
+use super::copying::{FrameSink, LiveExtents, total_bytes};
 use super::file::FileId;
 use super::files::path;
 use super::frame::Frame;
-use super::left_alone::LeftAlone;
-use super::queue::{Command, Reply, answer};
-use super::rewrite::{Failed, Rewriter};
-use super::sifter::Sifters;
+use super::left_alone::SkippedFiles;
+use super::queue::{Command, Reply, respond};
+use super::rewrite::{RewriteError, Rewriter};
+use super::sifter::LogFilters;
 use super::windows::Windows;
 use crate::ids::LogId;
 use crate::runtime::Pace;
-use crate::store::{Commit, Left, Op, Rewrite, Rewritten, Sieve, StoreError, StoredBatch};
+use crate::store::{
+    Commit, CompactionFilter, Op, Retained, Rewrite, Rewritten, StoreError, StoredBatch,
+};
 
 /// The compaction of one log, in progress.
 #[derive(Debug)]
-struct Sifting {
+struct Compaction {
     rewrite: Rewrite,
     reply: Reply<Rewritten>,
     report: Rewritten,
     /// Set when a file fails or the compaction is cancelled. Later files are then skipped.
     stopped: bool,
     /// The error from a failed leader epoch check.
-    refused: Option<StoreError>,
+    rejected: Option<StoreError>,
 }
 
 /// Wraps a log's filter after a corrupt file was skipped.
 #[derive(Debug)]
-struct BehindUnsifted(Arc<dyn Sieve>);
+struct AfterSkippedFile(Arc<dyn CompactionFilter>);
 
-impl Sieve for BehindUnsifted {
-    fn sift(&self, batch: &StoredBatch) -> Left {
+impl CompactionFilter for AfterSkippedFile {
+    fn sift(&self, batch: &StoredBatch) -> Retained {
         self.0.sift_behind_unsifted(batch)
     }
 
@@ -54,85 +57,85 @@ impl Sieve for BehindUnsifted {
 }
 
 /// Discards frames, for a dry run of the filters.
-struct Nowhere;
+struct NullSink;
 
-impl Taker for Nowhere {
-    fn take(&mut self, _frame: &Frame, _batch: &Bytes) {}
+impl FrameSink for NullSink {
+    fn accept(&mut self, _frame: &Frame, _batch: &Bytes) {}
 }
 
 impl Rewriter {
     /// Runs all queued compactions, file by file. They may span the whole shard, so newly freed
     /// space is reclaimed between files. Returns whether a retry is needed. Fails only if the shard
     /// was closed or lost.
-    pub(super) async fn sift(&self, left_alone: &mut LeftAlone) -> Result<bool, Failed> {
-        let asked = self.shard.rewrites.take();
-        let mut logs = self.admit(asked).await;
-        let files: BTreeSet<FileId> = logs.values().flat_map(|one| self.files_of(one)).collect();
+    pub(super) async fn compact(&self, skipped: &mut SkippedFiles) -> Result<bool, RewriteError> {
+        let requests = self.shard.compactions.take();
+        let mut logs = self.admit(requests).await;
+        let files: BTreeSet<FileId> = logs.values().flat_map(|job| self.files_of(job)).collect();
         let mut outcome = Ok(());
-        let mut again = false;
-        let limits = logs.values().filter_map(|one| one.rewrite.bytes_per_second);
+        let mut retry = false;
+        let limits = logs.values().filter_map(|job| job.rewrite.bytes_per_second);
         let mut pace = Pace::of_bytes(&self.env.clock, limits.min());
         for id in files {
-            if outcome.is_ok() && self.garbage.more.notified().now_or_never().is_some() {
-                match self.give_back(left_alone).await {
-                    Ok(more) => again |= more,
+            if outcome.is_ok() && self.reclaim.wake.notified().now_or_never().is_some() {
+                match self.reclaim_space(skipped).await {
+                    Ok(more) => retry |= more,
                     Err(ended) => outcome = Err(ended),
                 }
             }
-            if self.garbage.ended.is_cancelled() {
-                outcome = Err(Failed::Ended);
+            if self.reclaim.stopped.is_cancelled() {
+                outcome = Err(RewriteError::Closed);
             }
-            if outcome.is_err() || logs.values().all(|one| one.stopped) {
+            if outcome.is_err() || logs.values().all(|job| job.stopped) {
                 break;
             }
-            if left_alone.is_damaged(id) || self.files.is_damaged(id) {
-                self.pass_over(id, &mut logs);
+            if skipped.is_corrupt(id) || self.files.is_corrupt(id) {
+                self.skip_corrupt(id, &mut logs);
                 continue;
             }
-            match self.sift_file(id, &mut logs, &mut pace).await {
+            match self.compact_file(id, &mut logs, &mut pace).await {
                 Ok(()) => {}
-                Err(damaged @ Failed::Damaged(_)) => {
-                    self.note(id, damaged, left_alone);
-                    self.pass_over(id, &mut logs);
+                Err(corrupt @ RewriteError::Corrupt(_)) => {
+                    self.record_failure(id, corrupt, skipped);
+                    self.skip_corrupt(id, &mut logs);
                 }
-                Err(Failed::Ended) => outcome = Err(Failed::Ended),
+                Err(RewriteError::Closed) => outcome = Err(RewriteError::Closed),
                 // The file became unreferenced and was deleted during the rewrite.
-                Err(Failed::Step(_)) if !self.files.has(id) => {}
+                Err(RewriteError::Io(_)) if !self.files.has(id) => {}
                 Err(failed) => {
-                    again |= self.note(id, failed, left_alone);
-                    for one in logs
+                    retry |= self.record_failure(id, failed, skipped);
+                    for job in logs
                         .values_mut()
-                        .filter(|one| self.segment(one, id).is_some())
+                        .filter(|job| self.end_offset_in(job, id).is_some())
                     {
-                        one.stopped = true;
+                        job.stopped = true;
                     }
                 }
             }
         }
-        for one in logs.into_values() {
-            let refused = one.refused.or_else(|| outcome.is_err().then(closed));
-            let refused = refused.filter(|_| one.report.bytes_before == 0);
-            answer(one.reply, refused.map_or(Ok(one.report), Err));
+        for job in logs.into_values() {
+            let rejected = job.rejected.or_else(|| outcome.is_err().then(closed_error));
+            let rejected = rejected.filter(|_| job.report.bytes_before == 0);
+            respond(job.reply, rejected.map_or(Ok(job.report), Err));
         }
-        outcome.map(|()| again)
+        outcome.map(|()| retry)
     }
 
     /// Accepts the requests with a current leader epoch, one per log, and rejects the rest.
-    async fn admit(&self, asked: Vec<Asked>) -> BTreeMap<LogId, Sifting> {
+    async fn admit(&self, requests: Vec<CompactionRequest>) -> BTreeMap<LogId, Compaction> {
         let mut logs = BTreeMap::new();
-        for Asked { rewrite, reply } in asked {
+        for CompactionRequest { rewrite, reply } in requests {
             let id = rewrite.log;
             if logs.contains_key(&id) {
                 let twice = "the log is already being compacted".to_owned();
-                answer(reply, Err(StoreError::Unavailable(twice)));
+                respond(reply, Err(StoreError::Unavailable(twice)));
                 continue;
             }
-            let may = match self.check_epoch(&rewrite).await {
+            let admitted = match self.check_epoch(&rewrite).await {
                 Ok(()) => self.seal(&rewrite).await,
-                refused => refused,
+                rejected => rejected,
             };
-            if let Err(error) = may {
-                answer(reply, Err(error));
+            if let Err(error) = admitted {
+                respond(reply, Err(error));
                 continue;
             }
             let log = self.registry.get(id);
@@ -141,14 +144,14 @@ impl Rewriter {
                 upto: start,
                 ..Rewritten::default()
             };
-            let sifting = Sifting {
+            let compaction = Compaction {
                 rewrite,
                 reply,
                 report,
                 stopped: false,
-                refused: None,
+                rejected: None,
             };
-            logs.insert(id, sifting);
+            logs.insert(id, compaction);
         }
         logs
     }
@@ -174,139 +177,142 @@ impl Rewriter {
         if !rewrite.seal || first.is_none_or(|base| base >= rewrite.upto) {
             return Ok(());
         }
-        self.leave_current().await
+        self.roll_active().await
     }
 
     /// Asks the writer to roll the active file, and waits for the result.
-    pub(super) async fn leave_current(&self) -> Result<(), StoreError> {
+    pub(super) async fn roll_active(&self) -> Result<(), StoreError> {
         let (reply, outcome) = oneshot::channel();
         self.shard.queue.push(Command::Roll(reply));
-        outcome.await.unwrap_or_else(|_| Err(closed()))
+        outcome.await.unwrap_or_else(|_| Err(closed_error()))
     }
 
     /// The closed files in which the log has batches to compact.
-    fn files_of(&self, sifting: &Sifting) -> Vec<FileId> {
-        let Some(log) = self.registry.get(sifting.rewrite.log) else {
+    fn files_of(&self, compaction: &Compaction) -> Vec<FileId> {
+        let Some(log) = self.registry.get(compaction.rewrite.log) else {
             return Vec::new();
         };
         let index = log.index.read();
-        let below = |base: i64| base < sifting.rewrite.upto;
+        let below = |base: i64| base < compaction.rewrite.upto;
         let segments = index.sealed.iter().filter(|segment| below(segment.base));
         segments.map(|segment| segment.file).collect()
     }
 
     /// The log's end offset (exclusive) in the closed file `id`, if it has batches there.
-    fn segment(&self, sifting: &Sifting, id: FileId) -> Option<i64> {
-        let log = self.registry.get(sifting.rewrite.log)?;
+    fn end_offset_in(&self, compaction: &Compaction, id: FileId) -> Option<i64> {
+        let log = self.registry.get(compaction.rewrite.log)?;
         let index = log.index.read();
         Some(index.segment(id)?.last.saturating_add(1))
     }
 
-    /// Skips a corrupt file, and switches the filters of its logs to [`BehindUnsifted`].
-    fn pass_over(&self, id: FileId, logs: &mut BTreeMap<LogId, Sifting>) {
+    /// Skips a corrupt file, and switches the filters of its logs to [`AfterSkippedFile`].
+    fn skip_corrupt(&self, id: FileId, logs: &mut BTreeMap<LogId, Compaction>) {
         tracing::debug!(path = %path(id), "compaction skipped a corrupt journal file");
-        for one in logs.values_mut().filter(|one| !one.stopped) {
-            let Some(behind) = self.segment(one, id) else {
+        for job in logs.values_mut().filter(|job| !job.stopped) {
+            let Some(end) = self.end_offset_in(job, id) else {
                 continue;
             };
-            one.report.upto = one.report.upto.max(behind.min(one.rewrite.upto));
-            if one.report.unsifted_upto.replace(behind).is_none() {
-                one.rewrite.sieve = Arc::new(BehindUnsifted(Arc::clone(&one.rewrite.sieve)));
+            job.report.upto = job.report.upto.max(end.min(job.rewrite.upto));
+            if job.report.unsifted_upto.replace(end).is_none() {
+                job.rewrite.sieve = Arc::new(AfterSkippedFile(Arc::clone(&job.rewrite.sieve)));
             }
         }
     }
 
     /// The filters of the logs that are still being compacted and have batches in `id`.
-    fn sifters(&self, id: FileId, logs: &BTreeMap<LogId, Sifting>) -> Sifters {
-        let here = |one: &&Sifting| !one.stopped && self.segment(one, id).is_some();
-        let rewrites = logs.values().filter(here).map(|one| &one.rewrite);
-        Sifters::of(rewrites.map(|one| (one.log, Arc::clone(&one.sieve), Some(one.upto))))
+    fn filters_for(&self, id: FileId, logs: &BTreeMap<LogId, Compaction>) -> LogFilters {
+        let here = |job: &&Compaction| !job.stopped && self.end_offset_in(job, id).is_some();
+        let rewrites = logs.values().filter(here).map(|job| &job.rewrite);
+        LogFilters::of(rewrites.map(|job| (job.log, Arc::clone(&job.sieve), Some(job.upto))))
     }
 
     /// Compacts one file. If a log's compaction is cancelled meanwhile, restarts without that log.
-    async fn sift_file(
+    async fn compact_file(
         &self,
         id: FileId,
-        logs: &mut BTreeMap<LogId, Sifting>,
+        logs: &mut BTreeMap<LogId, Compaction>,
         pace: &mut Pace,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), RewriteError> {
         loop {
-            for one in logs.values_mut() {
-                one.stopped = one.stopped || !one.rewrite.sieve.stands();
+            for job in logs.values_mut() {
+                job.stopped = job.stopped || !job.rewrite.sieve.stands();
             }
-            match self.try_file(id, logs, pace).await {
-                Err(Failed::Withdrawn) => {}
+            match self.try_compact_file(id, logs, pace).await {
+                Err(RewriteError::Cancelled) => {}
                 outcome => return outcome,
             }
         }
     }
 
-    async fn try_file(
+    async fn try_compact_file(
         &self,
         id: FileId,
-        logs: &mut BTreeMap<LogId, Sifting>,
+        logs: &mut BTreeMap<LogId, Compaction>,
         pace: &mut Pace,
-    ) -> Result<(), Failed> {
-        let mut sifters = self.sifters(id, logs);
+    ) -> Result<(), RewriteError> {
+        let mut filters = self.filters_for(id, logs);
         // A deleted file has no live batches.
-        if !self.files.has(id) || sifters.is_empty() {
+        if !self.files.has(id) || filters.is_empty() {
             return Ok(());
         }
-        let needed = self.needed(id).await?;
-        let (len, most) = (self.files.closed_len(id), bytes_of(&needed));
+        let live = self.live_extents(id).await?;
+        let (len, live_bytes) = (self.files.closed_len(id), total_bytes(&live));
         // If the unfiltered batches would not fit, measure the filtered size with a full dry run.
         // Nothing else frees space on a volume that compacted topics have filled.
-        let scarce = self.check_room(most, len).await.is_err();
-        self.rehearse(&needed, &mut sifters, scarce, pace).await?;
-        if sifters.change_something() {
-            if scarce {
+        let low_space = self.check_space(live_bytes, len).await.is_err();
+        self.dry_run(&live, &mut filters, low_space, pace).await?;
+        if filters.any_changed() {
+            if low_space {
                 let less = |kept: u64, (_, before, after)| kept.saturating_sub(before) + after;
-                self.check_room(sifters.bytes().fold(most, less), len)
+                self.check_space(filters.bytes().fold(live_bytes, less), len)
                     .await?;
             }
-            self.make_settled_durable(&sifters).await?;
-            self.stop_fenced(logs, &sifters).await?;
-            sifters = self.sifters(id, logs);
-            self.replace(&[id], &needed, &mut sifters, pace).await?;
+            self.sync_log_files(&filters).await?;
+            self.stop_fenced(logs, &filters).await?;
+            filters = self.filters_for(id, logs);
+            self.replace(&[id], &live, &mut filters, pace).await?;
         }
-        self.done(id, logs, &sifters);
+        self.record_progress(id, logs, &filters);
         Ok(())
     }
 
     /// Stops compacting the logs whose leader epoch is stale or cannot be checked. Returns
-    /// [`Failed::Withdrawn`] if there are any.
+    /// [`RewriteError::Cancelled`] if there are any.
     async fn stop_fenced(
         &self,
-        logs: &mut BTreeMap<LogId, Sifting>,
-        sifters: &Sifters,
-    ) -> Result<(), Failed> {
+        logs: &mut BTreeMap<LogId, Compaction>,
+        filters: &LogFilters,
+    ) -> Result<(), RewriteError> {
         // Queue all checks before waiting, so that they share one group commit.
-        let mut asked = Vec::new();
-        for one in logs.values_mut().filter(|one| sifters.has(one.rewrite.log)) {
-            asked.push((self.check_epoch(&one.rewrite), one));
+        let mut requests = Vec::new();
+        for job in logs.values_mut().filter(|job| filters.has(job.rewrite.log)) {
+            requests.push((self.check_epoch(&job.rewrite), job));
         }
         let mut outcome = Ok(());
-        for (holds, one) in asked {
-            if let Err(error) = holds.await {
-                one.stopped = true;
-                one.refused = Some(error);
-                outcome = Err(Failed::Withdrawn);
+        for (check, job) in requests {
+            if let Err(error) = check.await {
+                job.stopped = true;
+                job.rejected = Some(error);
+                outcome = Err(RewriteError::Cancelled);
             }
         }
         outcome
     }
 
     /// Runs the filters without writing. Stops at the first change unless `all` is set.
-    async fn rehearse(
+    async fn dry_run(
         &self,
-        needed: &[Needed],
-        sifters: &mut Sifters,
+        live: &[LiveExtents],
+        filters: &mut LogFilters,
         all: bool,
         pace: &mut Pace,
-    ) -> Result<(), Failed> {
-        let mut windows = Windows::of(needed.iter().filter(|one| sifters.has(one.log)));
-        while self.copy(&mut windows, sifters, &mut Nowhere, pace).await? {
-            if !all && sifters.change_something() {
+    ) -> Result<(), RewriteError> {
+        let mut windows = Windows::of(live.iter().filter(|job| filters.has(job.log)));
+        while self
+            .copy_window(&mut windows, filters, &mut NullSink, pace)
+            .await?
+        {
+            if !all && filters.any_changed() {
                 break;
             }
         }
@@ -315,12 +321,12 @@ impl Rewriter {
 
     /// Syncs the logs' files, so a power cut cannot lose a record that superseded a removed one
     /// (`INV-S5`).
-    async fn make_settled_durable(&self, sifters: &Sifters) -> Result<(), Failed> {
+    async fn sync_log_files(&self, filters: &LogFilters) -> Result<(), RewriteError> {
         if self.config.flush == FlushPolicy::Fsync {
             return Ok(());
         }
         let mut files = BTreeSet::new();
-        for (id, ..) in sifters.bytes() {
+        for (id, ..) in filters.bytes() {
             if let Some(log) = self.registry.get(id) {
                 files.extend(log.index.read().sealed.iter().map(|segment| segment.file));
             }
@@ -328,20 +334,25 @@ impl Rewriter {
         for id in files {
             self.files.handle(id).await?.sync_data().await?;
         }
-        let current = Arc::clone(&self.garbage.current.lock());
+        let current = Arc::clone(&self.reclaim.current.lock());
         current.sync_data().await?;
         Ok(())
     }
 
-    fn done(&self, id: FileId, logs: &mut BTreeMap<LogId, Sifting>, sifters: &Sifters) {
-        for (log, before, after) in sifters.bytes() {
-            let Some(one) = logs.get_mut(&log) else {
+    fn record_progress(
+        &self,
+        id: FileId,
+        logs: &mut BTreeMap<LogId, Compaction>,
+        filters: &LogFilters,
+    ) {
+        for (log, before, after) in filters.bytes() {
+            let Some(job) = logs.get_mut(&log) else {
                 continue;
             };
-            let behind = self.segment(one, id).unwrap_or(one.report.upto);
-            one.report.upto = one.report.upto.max(behind.min(one.rewrite.upto));
-            one.report.bytes_before += before;
-            one.report.bytes_after += after;
+            let end = self.end_offset_in(job, id).unwrap_or(job.report.upto);
+            job.report.upto = job.report.upto.max(end.min(job.rewrite.upto));
+            job.report.bytes_before += before;
+            job.report.bytes_after += after;
         }
     }
 }

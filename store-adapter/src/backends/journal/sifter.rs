@@ -1,4 +1,5 @@
-//! Applies compaction filters ([`Sieve`]) to the frames of a journal file as it is rewritten.
+//! Applies compaction filters ([`CompactionFilter`]) to the frames of a journal file as it is
+//! rewritten.
 //!
 //! A log's frames cover its offsets without gaps, even after batches are removed: the next
 //! surviving frame is extended back over the removed offsets. If no filtered batch follows in the
@@ -10,24 +11,24 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::copying::{Taker, each_needed};
+use super::copying::{FrameSink, copy_live_frames};
 use super::file::FileId;
 use super::frame::Frame;
 use super::windows::Window;
 use crate::ids::LogId;
 use crate::record::batch::BatchHeader;
 use crate::record::rebuild::filler;
-use crate::store::{Left, Sieve, StoredBatch};
+use crate::store::{CompactionFilter, Retained, StoredBatch};
 
 /// One log's filter and its progress through the file.
 #[derive(Debug)]
-struct Sifter {
-    sieve: Arc<dyn Sieve>,
+struct LogFilter {
+    filter: Arc<dyn CompactionFilter>,
     /// Batches that end at or after this offset are copied unfiltered. With `None`, transactional
     /// batches are, because the last stable offset may be at any of them.
     upto: Option<i64>,
     /// A frame that covers the current run of removed batches, and the last one's header.
-    gone: Option<(Frame, BatchHeader)>,
+    removed: Option<(Frame, BatchHeader)>,
     bytes_before: u64,
     bytes_after: u64,
     changed: bool,
@@ -35,29 +36,38 @@ struct Sifter {
 
 /// The filters for one file, by log.
 #[derive(Debug, Default)]
-pub(super) struct Sifters(BTreeMap<LogId, Sifter>);
+pub(super) struct LogFilters(BTreeMap<LogId, LogFilter>);
 
-impl Sifters {
+impl LogFilters {
     /// Builds the set from each log's filter and the offset at which filtering stops.
-    pub(super) fn of(logs: impl Iterator<Item = (LogId, Arc<dyn Sieve>, Option<i64>)>) -> Self {
-        let sifters = logs.map(|(log, sieve, upto)| (log, Sifter::new(sieve, upto)));
-        Self(sifters.collect())
+    pub(super) fn of(
+        logs: impl Iterator<Item = (LogId, Arc<dyn CompactionFilter>, Option<i64>)>,
+    ) -> Self {
+        let filters = logs.map(|(log, filter, upto)| (log, LogFilter::new(filter, upto)));
+        Self(filters.collect())
     }
 
     /// Filters a read window into `out`. Fails with the ID of a file that does not match its index.
-    pub(super) fn take(&mut self, window: Window<'_>, out: &mut dyn Taker) -> Result<(), FileId> {
-        for (needed, extent, bytes) in window.extents {
-            let sifter = self.0.get_mut(&needed.log);
-            let mut before = Before { sifter, out };
-            each_needed(&bytes, extent, needed, &mut before).ok_or(needed.file)?;
+    pub(super) fn apply(
+        &mut self,
+        window: Window<'_>,
+        out: &mut dyn FrameSink,
+    ) -> Result<(), FileId> {
+        for (live, extent, bytes) in window.extents {
+            let log_filter = self.0.get_mut(&live.log);
+            let mut sink = FilteringSink {
+                filter: log_filter,
+                out,
+            };
+            copy_live_frames(&bytes, extent, live, &mut sink).ok_or(live.file)?;
         }
         Ok(())
     }
 
     /// Ends the file: writes a filler for each log whose last batches were removed.
-    pub(super) fn end(&mut self, out: &mut dyn Taker) {
-        for sifter in self.0.values_mut() {
-            sifter.end(out);
+    pub(super) fn end(&mut self, out: &mut dyn FrameSink) {
+        for log_filter in self.0.values_mut() {
+            log_filter.end(out);
         }
     }
 
@@ -72,60 +82,60 @@ impl Sifters {
     }
 
     /// Whether no filter has been cancelled.
-    pub(super) fn stand(&self) -> bool {
-        self.0.values().all(|sifter| sifter.sieve.stands())
+    pub(super) fn none_cancelled(&self) -> bool {
+        self.0.values().all(|log_filter| log_filter.filter.stands())
     }
 
     /// Whether any filter has removed or changed a batch so far.
-    pub(super) fn change_something(&self) -> bool {
-        self.0.values().any(|sifter| sifter.changed)
+    pub(super) fn any_changed(&self) -> bool {
+        self.0.values().any(|log_filter| log_filter.changed)
     }
 
     /// Each log with its bytes before and after filtering.
     pub(super) fn bytes(&self) -> impl Iterator<Item = (LogId, u64, u64)> {
-        let sifters = self.0.iter();
-        sifters.map(|(log, sifter)| (*log, sifter.bytes_before, sifter.bytes_after))
+        let filters = self.0.iter();
+        filters.map(|(log, log_filter)| (*log, log_filter.bytes_before, log_filter.bytes_after))
     }
 }
 
 /// Passes one log's frames to `out`, through the log's filter if it has one.
-struct Before<'a> {
-    sifter: Option<&'a mut Sifter>,
-    out: &'a mut dyn Taker,
+struct FilteringSink<'a> {
+    filter: Option<&'a mut LogFilter>,
+    out: &'a mut dyn FrameSink,
 }
 
-impl Taker for Before<'_> {
-    fn take(&mut self, frame: &Frame, batch: &Bytes) {
-        match &mut self.sifter {
-            Some(sifter) => sifter.take(frame, batch, self.out),
-            None => self.out.take(frame, batch),
+impl FrameSink for FilteringSink<'_> {
+    fn accept(&mut self, frame: &Frame, batch: &Bytes) {
+        match &mut self.filter {
+            Some(log_filter) => log_filter.apply(frame, batch, self.out),
+            None => self.out.accept(frame, batch),
         }
     }
 }
 
-impl Sifter {
-    fn new(sieve: Arc<dyn Sieve>, upto: Option<i64>) -> Self {
+impl LogFilter {
+    fn new(filter: Arc<dyn CompactionFilter>, upto: Option<i64>) -> Self {
         Self {
-            sieve,
+            filter,
             upto,
-            gone: None,
+            removed: None,
             bytes_before: 0,
             bytes_after: 0,
             changed: false,
         }
     }
 
-    fn take(&mut self, frame: &Frame, batch: &Bytes, out: &mut dyn Taker) {
+    fn apply(&mut self, frame: &Frame, batch: &Bytes, out: &mut dyn FrameSink) {
         let header = BatchHeader::read(batch).ok();
-        let is_sifted = |header: &BatchHeader| match self.upto {
+        let is_filtered = |header: &BatchHeader| match self.upto {
             Some(upto) => frame.last() < upto,
             None => !header.is_transactional(),
         };
-        let Some(header) = header.filter(is_sifted) else {
+        let Some(header) = header.filter(is_filtered) else {
             // End the removed range here: a read that is limited to this offset must still reach
             // it.
             self.end(out);
-            out.take(frame, batch);
+            out.accept(frame, batch);
             return;
         };
         self.bytes_before += frame.len();
@@ -135,40 +145,40 @@ impl Sifter {
             last_offset: frame.last(),
             append_ms: frame.append_ms,
         };
-        match self.sieve.sift(&stored) {
-            Left::Whole => {
+        match self.filter.sift(&stored) {
+            Retained::Whole => {
                 self.bytes_after += frame.len();
                 self.put(frame, batch, out);
             }
-            Left::Batch(left) => {
+            Retained::Batch(kept) => {
                 self.changed = true;
-                let frame = resized(frame, &left);
+                let frame = resized(frame, &kept);
                 self.bytes_after += frame.len();
-                self.put(&frame, &left, out);
+                self.put(&frame, &kept, out);
             }
-            Left::Nothing => {
-                self.gone = Some((self.widened(frame, out), header));
+            Retained::Nothing => {
+                self.removed = Some((self.cover_removed(frame, out), header));
             }
         }
     }
 
     /// Writes a frame, extended over the removed batches before it.
-    fn put(&mut self, frame: &Frame, batch: &Bytes, out: &mut dyn Taker) {
-        let frame = self.widened(frame, out);
-        out.take(&frame, batch);
+    fn put(&mut self, frame: &Frame, batch: &Bytes, out: &mut dyn FrameSink) {
+        let frame = self.cover_removed(frame, out);
+        out.accept(&frame, batch);
     }
 
     /// Extends `frame` over the removed batches before it, or writes a filler for them if the
     /// offset delta would overflow `u32`.
-    fn widened(&mut self, frame: &Frame, out: &mut dyn Taker) -> Frame {
-        let Some((Frame { base, .. }, _)) = self.gone else {
+    fn cover_removed(&mut self, frame: &Frame, out: &mut dyn FrameSink) -> Frame {
+        let Some((Frame { base, .. }, _)) = self.removed else {
             return *frame;
         };
         let Ok(last_delta) = u32::try_from(frame.last().saturating_sub(base)) else {
             self.end(out);
             return *frame;
         };
-        self.gone = None;
+        self.removed = None;
         self.changed = true;
         Frame {
             base,
@@ -178,15 +188,15 @@ impl Sifter {
     }
 
     /// Ends a run of removed batches with a filler, which is its last batch without records.
-    fn end(&mut self, out: &mut dyn Taker) {
-        let Some((frame, header)) = self.gone.take() else {
+    fn end(&mut self, out: &mut dyn FrameSink) {
+        let Some((frame, header)) = self.removed.take() else {
             return;
         };
-        let left = filler(&header);
-        self.changed |= BatchHeader::read(&left) != Ok(header);
-        let whole = resized(&frame, &left);
+        let kept = filler(&header);
+        self.changed |= BatchHeader::read(&kept) != Ok(header);
+        let whole = resized(&frame, &kept);
         self.bytes_after += whole.len();
-        out.take(&whole, &left);
+        out.accept(&whole, &kept);
     }
 }
 
@@ -209,22 +219,26 @@ mod tests {
     #[derive(Debug)]
     struct OnlyTransactions;
 
-    impl Sieve for OnlyTransactions {
-        fn sift(&self, batch: &StoredBatch) -> Left {
+    impl CompactionFilter for OnlyTransactions {
+        fn sift(&self, batch: &StoredBatch) -> Retained {
             let stays = BatchHeader::read(&batch.bytes).unwrap().is_transactional();
-            if stays { Left::Whole } else { Left::Nothing }
+            if stays {
+                Retained::Whole
+            } else {
+                Retained::Nothing
+            }
         }
     }
 
-    impl Taker for Vec<(i64, i64)> {
-        fn take(&mut self, frame: &Frame, _batch: &Bytes) {
+    impl FrameSink for Vec<(i64, i64)> {
+        fn accept(&mut self, frame: &Frame, _batch: &Bytes) {
             self.push((frame.base, frame.last()));
         }
     }
 
     /// Filters frames given as (offset count, attributes), and returns the output's offset ranges.
-    fn left(upto: Option<i64>, frames: &[(u32, i16)]) -> Vec<(i64, i64)> {
-        let mut sifter = Sifter::new(Arc::new(OnlyTransactions), upto);
+    fn filtered_ranges(upto: Option<i64>, frames: &[(u32, i16)]) -> Vec<(i64, i64)> {
+        let mut log_filter = LogFilter::new(Arc::new(OnlyTransactions), upto);
         let (mut out, mut base) = (Vec::new(), 0);
         for &(offsets, attributes) in frames {
             let frame = Frame {
@@ -237,24 +251,24 @@ mod tests {
                 attributes,
                 ..crate::record::samples::header(1)
             };
-            sifter.take(&frame, Batch::assemble(header, &[]).bytes(), &mut out);
+            log_filter.apply(&frame, Batch::assemble(header, &[]).bytes(), &mut out);
             base = frame.last() + 1;
         }
-        sifter.end(&mut out);
+        log_filter.end(&mut out);
         out
     }
 
     #[test]
-    fn more_offsets_than_one_frame_answers_for_leave_no_hole() {
+    fn offset_delta_overflow_leaves_no_gap() {
         let frames = [(1_000_000_000, 0), (3_500_000_000, 0), (5, 0)];
         let expected = [(0, 999_999_999), (1_000_000_000, 4_500_000_004)];
-        assert_eq!(left(Some(i64::MAX), &frames), expected);
+        assert_eq!(filtered_ranges(Some(i64::MAX), &frames), expected);
     }
 
     #[test]
-    fn no_gap_reaches_into_a_transaction_that_may_be_open() {
+    fn removed_range_never_extends_into_a_possibly_open_transaction() {
         let frames = [(5, 0), (5, 0), (1, 0x10)];
-        assert_eq!(left(None, &frames), [(0, 9), (10, 10)]);
-        assert_eq!(left(Some(11), &frames), [(0, 10)]);
+        assert_eq!(filtered_ranges(None, &frames), [(0, 9), (10, 10)]);
+        assert_eq!(filtered_ranges(Some(11), &frames), [(0, 10)]);
     }
 }

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::index::{IndexChange, IndexError, IndexStore};
-use crate::backends::guard::dropped;
+use crate::backends::guard::try_drop;
 use crate::runtime::{BoxFuture, Env};
 
 /// How long to wait for an exiting process to release its lock.
@@ -29,7 +29,7 @@ const ASIDE_MAX: u32 = 8;
 
 /// Why the database failed to open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Unopened {
+enum OpenError {
     /// Another process has locked it.
     Busy,
     /// Even a new, empty database failed to open.
@@ -63,7 +63,7 @@ impl Drop for Open {
 
 /// Closes a database. sled writes on close and panics if that fails, so the panic is caught.
 fn close(db: Option<sled::Db>) {
-    if !dropped(db) {
+    if !try_drop(db) {
         tracing::warn!(
             "failed to write the index on close; if it is corrupt, recovery will replay the journal"
         );
@@ -93,11 +93,11 @@ impl SledIndex {
         let lock = lock(&self.env, &self.dir, until).await?;
         let mut opened = open_on_thread(&self.env, &self.dir).await;
         // An exiting process may release `index.lock` before sled's own lock.
-        while matches!(opened, Err(Unopened::Busy)) && self.env.clock.monotonic() < until {
+        while matches!(opened, Err(OpenError::Busy)) && self.env.clock.monotonic() < until {
             self.env.clock.sleep(LOCK_PAUSE).await;
             opened = open_on_thread(&self.env, &self.dir).await;
         }
-        if matches!(opened, Err(Unopened::Busy)) {
+        if matches!(opened, Err(OpenError::Busy)) {
             return Err(locked(&self.dir));
         }
         *self.open.lock() = Some(Open {
@@ -165,7 +165,7 @@ fn locked(dir: &Path) -> IndexError {
 }
 
 /// Opens the database on its own thread, because that may block for a long time or panic.
-async fn open_on_thread(env: &Env, dir: &Path) -> Result<sled::Db, Unopened> {
+async fn open_on_thread(env: &Env, dir: &Path) -> Result<sled::Db, OpenError> {
     let (opened, outcome) = oneshot::channel();
     let path = dir.to_owned();
     let task = Box::pin(async move {
@@ -174,7 +174,7 @@ async fn open_on_thread(env: &Env, dir: &Path) -> Result<sled::Db, Unopened> {
         }
     });
     env.runtime.spawn_io("index-open", task).await;
-    outcome.await.unwrap_or(Err(Unopened::Broken))
+    outcome.await.unwrap_or(Err(OpenError::Broken))
 }
 
 async fn lock(env: &Env, dir: &Path, until: Duration) -> Result<File, IndexError> {
@@ -205,7 +205,7 @@ async fn lock(env: &Env, dir: &Path, until: Duration) -> Result<File, IndexError
 }
 
 /// Opens the database. If that fails, moves it aside and retries once with an empty one.
-fn open_or_set_aside(dir: &Path) -> Result<sled::Db, Unopened> {
+fn open_or_set_aside(dir: &Path) -> Result<sled::Db, OpenError> {
     for _ in 0..2 {
         let path = dir.join("index");
         let config = sled::Config::new().path(path).cache_capacity(CACHE_BYTES);
@@ -213,13 +213,13 @@ fn open_or_set_aside(dir: &Path) -> Result<sled::Db, Unopened> {
         let config = config.flush_every_ms(None);
         let error = match catch_unwind(AssertUnwindSafe(|| config.open())) {
             Ok(Ok(db)) => return Ok(db),
-            Ok(Err(sled::Error::Io(error))) if is_busy(&error) => return Err(Unopened::Busy),
+            Ok(Err(sled::Error::Io(error))) if is_busy(&error) => return Err(OpenError::Busy),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "sled panicked".to_owned(),
         };
         set_aside(dir, &error);
     }
-    Err(Unopened::Broken)
+    Err(OpenError::Broken)
 }
 
 /// Whether sled's own lock is held. sled may report this only in the error message.

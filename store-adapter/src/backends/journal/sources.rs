@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use super::extents::FileIndex;
 use super::file::{FILE_HEADER_LEN, FileHeader, FileHeaderError, FileId};
-use super::files::{Closed, path, read_footer};
+use super::files::{ClosedFile, path, read_footer};
 use super::frame::Kind;
-use super::index::{Anchor, Hint, IndexStore, kept_index};
+use super::index::{Anchor, Hint, IndexStore, stored_index};
 use super::payload::CatalogueEntry;
-use super::read::Read;
-use super::scan::{CHECKPOINTS, Found, FoundRound, Scanner, Step};
+use super::read::FileScan;
+use super::scan::{CHECKPOINTS, ScannedCommit, ScannedFrame, Scanner, Step};
 use super::table::Replay;
 use super::volume_error;
 use crate::store::StoreError;
@@ -35,7 +35,7 @@ pub(crate) struct Source {
     pub(crate) seal: Option<u64>,
     /// Whether it has no seal although a later file of its epoch has one, so it was missing or
     /// incomplete at the takeover. A fenced owner's new files sort after all sealed ones.
-    was_away: bool,
+    missed_seal: bool,
     /// The data length, if this process or the next file's header recorded it.
     pub(crate) data_len: Option<u64>,
     /// Whether it is the last file of its epoch.
@@ -43,7 +43,7 @@ pub(crate) struct Source {
     /// The first log sequence number (LSN) of the next file, of any epoch, if its header is valid.
     next_lsn: Option<u64>,
     /// Whether the stored header is corrupt and `header` was reconstructed.
-    mended: bool,
+    rebuilt: bool,
 }
 
 /// Opens the sorted `ids`, reads their headers and collects their known lengths. Skips files that
@@ -52,7 +52,7 @@ pub(crate) async fn open_sources(
     volume: &Arc<dyn Volume>,
     ids: &[FileId],
     seals: &BTreeMap<String, u64>,
-    known: &BTreeMap<FileId, u64>,
+    committed_lens: &BTreeMap<FileId, u64>,
 ) -> Result<Vec<Source>, StoreError> {
     let mut sources: Vec<Source> = Vec::with_capacity(ids.len());
     let shard = ids.first().map(|id| id.shard);
@@ -69,8 +69,8 @@ pub(crate) async fn open_sources(
         let mut source = open_source(volume, *id, &*file).await?;
         source.seal = seals.get(&id.name()).copied();
         let next = sealed.range(id..).next();
-        source.was_away = next.is_some_and(|next| next != id && next.epoch == id.epoch);
-        source.data_len = known.get(id).copied();
+        source.missed_seal = next.is_some_and(|next| next != id && next.epoch == id.epoch);
+        source.data_len = committed_lens.get(id).copied();
         if let (Some(before), Some(header)) = (sources.last_mut(), source.header) {
             before.next_lsn = Some(header.first_lsn);
             if before.id.epoch == id.epoch {
@@ -87,11 +87,11 @@ pub(crate) async fn open_sources(
         let Some(source) = rest.first_mut() else {
             continue;
         };
-        match mended_header(before, source).await {
+        match rebuild_header(before, source).await {
             Ok(None) => {}
             Ok(header) => {
                 source.header = header;
-                source.mended = true;
+                source.rebuilt = true;
             }
             Err(_) if source.has_vanished().await => {}
             Err(error) => return Err(error),
@@ -104,7 +104,7 @@ pub(crate) async fn open_sources(
 /// must start with a checkpoint, whose frames are valid only in this file and show that it is not a
 /// rewrite. The previous file's end must be known without this header. The first LSN only has to
 /// follow those of earlier files and logs.
-async fn mended_header(
+async fn rebuild_header(
     before: &[Source],
     source: &Source,
 ) -> Result<Option<FileHeader>, StoreError> {
@@ -119,12 +119,13 @@ async fn mended_header(
         return Ok(None);
     }
     let file = source.open().await?;
-    let Some(round) = source.checkpoint(&*file).await? else {
+    let Some(commit) = source.checkpoint(&*file).await? else {
         return Ok(None);
     };
-    let births = round.frames.iter().flat_map(|found| {
+    let lsns = commit.frames.iter().flat_map(|found| {
         let mut payload = &found.payload[..];
-        std::iter::from_fn(move || CatalogueEntry::decode(&mut payload)).map(|entry| entry.birth)
+        std::iter::from_fn(move || CatalogueEntry::decode(&mut payload))
+            .map(|entry| entry.create_lsn)
     });
     let ends = before.iter().filter_map(|source| {
         let header = source.header?;
@@ -132,7 +133,7 @@ async fn mended_header(
     });
     Ok(Some(FileHeader {
         id: source.id,
-        first_lsn: births.chain(ends).max().unwrap_or(0),
+        first_lsn: lsns.chain(ends).max().unwrap_or(0),
         previous_len: 0,
         rewritten: None,
         unsynced: false,
@@ -150,7 +151,7 @@ async fn open_source(
     let header = match FileHeader::decode(id, &bytes) {
         Ok(header) => Some(header),
         Err(FileHeaderError::Bad) => None,
-        Err(FileHeaderError::Newer(version)) => return Err(newer(id, version)),
+        Err(FileHeaderError::Newer(version)) => return Err(newer_format(id, version)),
     };
     Ok(Source {
         id,
@@ -158,16 +159,16 @@ async fn open_source(
         size,
         header,
         seal: None,
-        was_away: false,
+        missed_seal: false,
         data_len: None,
         last_of_epoch: true,
         next_lsn: None,
-        mended: false,
+        rebuilt: false,
     })
 }
 
 /// The error for a file in a newer format than this version supports.
-pub(crate) fn newer(id: FileId, version: u32) -> StoreError {
+pub(crate) fn newer_format(id: FileId, version: u32) -> StoreError {
     let ours = super::file::FORMAT_VERSION;
     StoreError::Offline(format!(
         "{}: unsupported journal format {version} (newest supported: {ours}); nothing was changed",
@@ -184,7 +185,7 @@ impl Source {
 
     /// Whether the file is part of the journal even though a later owner has opened the shard.
     pub(crate) fn is_inherited(&self) -> bool {
-        self.seal.is_some() || self.was_away
+        self.seal.is_some() || self.missed_seal
     }
 
     /// Whether the file has been deleted. The previous process may still be deleting obsolete
@@ -198,7 +199,7 @@ impl Source {
     /// checkpoints are durable before any other write, so a later group commit proves that a header
     /// existed. The affected logs are unknown, so the shard stays offline and the file is left
     /// unchanged.
-    pub(crate) async fn refuse_damaged_header(&self) -> Result<(), StoreError> {
+    pub(crate) async fn reject_corrupt_header(&self) -> Result<(), StoreError> {
         if self.header.is_some() || self.size <= FILE_HEADER_LEN as u64 {
             return Ok(());
         }
@@ -207,8 +208,8 @@ impl Source {
         for _ in 0..=CHECKPOINTS {
             let step = scanner.next().await;
             match step.map_err(|error| volume_error(&error))? {
-                Step::Round(round) if round.holds_checkpoints_only() => {}
-                Step::Round(_) => break,
+                Step::Commit(commit) if commit.holds_checkpoints_only() => {}
+                Step::Commit(_) => break,
                 Step::End(_) => return Ok(()),
             }
         }
@@ -255,20 +256,20 @@ impl Source {
     }
 
     /// Whether the stored header is corrupt and [`Source::header`] was reconstructed.
-    pub(crate) fn is_mended(&self) -> bool {
-        self.mended
+    pub(crate) fn is_rebuilt(&self) -> bool {
+        self.rebuilt
     }
 
     /// Whether the file contains the group commit that ends with `anchor`.
-    pub(crate) async fn holds(&self, anchor: Anchor) -> Result<bool, StoreError> {
-        self.holds_in(&*self.open().await?, anchor).await
+    pub(crate) async fn contains(&self, anchor: Anchor) -> Result<bool, StoreError> {
+        self.contains_in(&*self.open().await?, anchor).await
     }
 
-    async fn holds_in(&self, file: &dyn VolumeFile, anchor: Anchor) -> Result<bool, StoreError> {
+    async fn contains_in(&self, file: &dyn VolumeFile, anchor: Anchor) -> Result<bool, StoreError> {
         if anchor.end > self.exact_len().unwrap_or(self.size) {
             return Ok(false);
         }
-        anchor.holds(file).await.map_err(|e| volume_error(&e))
+        anchor.is_in(file).await.map_err(|e| volume_error(&e))
     }
 
     /// Whether the file's end is known without the next file's header.
@@ -303,13 +304,13 @@ impl Source {
     }
 
     /// The first intact one of the checkpoints at the start of `file`.
-    async fn checkpoint(&self, file: &dyn VolumeFile) -> Result<Option<FoundRound>, StoreError> {
+    async fn checkpoint(&self, file: &dyn VolumeFile) -> Result<Option<ScannedCommit>, StoreError> {
         let mut scanner = self.scanner(file);
         for _ in 0..CHECKPOINTS {
             let step = scanner.next().await;
             match step.map_err(|error| volume_error(&error))? {
-                Step::Round(round) if round.is_checkpoint() => return Ok(Some(round)),
-                Step::Round(_) => {}
+                Step::Commit(commit) if commit.is_checkpoint() => return Ok(Some(commit)),
+                Step::Commit(_) => {}
                 Step::End(_) => break,
             }
         }
@@ -320,21 +321,21 @@ impl Source {
     async fn begins_with_batches(&self, file: &dyn VolumeFile) -> Result<bool, StoreError> {
         let mut scanner = Scanner::new(file, self.id.seed(), self.size, false);
         let step = scanner.next().await;
-        let Step::Round(round) = step.map_err(|error| volume_error(&error))? else {
+        let Step::Commit(commit) = step.map_err(|error| volume_error(&error))? else {
             return Ok(false);
         };
-        let first = round.frames.first();
-        let begins = |first: &Found| {
+        let first = commit.frames.first();
+        let begins = |first: &ScannedFrame| {
             first.frame.kind == Kind::Append && first.position == FILE_HEADER_LEN as u64
         };
-        Ok(round.damaged_at.is_none() && first.is_some_and(begins))
+        Ok(commit.corrupt_at.is_none() && first.is_some_and(begins))
     }
 
     /// The footer's contents and position, if it is valid and consistent with the known length.
     async fn footer(
         &self,
         file: &dyn VolumeFile,
-    ) -> Result<Option<(Closed, FileIndex, u64)>, StoreError> {
+    ) -> Result<Option<(ClosedFile, FileIndex, u64)>, StoreError> {
         let end = self.file_end();
         let data_len = self.data_len_only();
         let footer = read_footer(file, self.id, end)
@@ -343,7 +344,7 @@ impl Source {
         Ok(footer
             .filter(|footer| data_len.is_none_or(|len| len == footer.position))
             .map(|footer| {
-                let closed = Closed {
+                let closed = ClosedFile {
                     len: end,
                     footer: true,
                 };
@@ -358,10 +359,10 @@ pub(crate) async fn read_source(
     replay: Option<&mut Replay>,
     hint: Option<&Hint>,
     local: &Arc<dyn IndexStore>,
-) -> Result<Read, StoreError> {
-    let mut read = Read {
+) -> Result<FileScan, StoreError> {
+    let mut scan = FileScan {
         id: source.id,
-        closed: Closed {
+        closed: ClosedFile {
             len: source.file_end(),
             footer: false,
         },
@@ -371,18 +372,18 @@ pub(crate) async fn read_source(
         unsynced: None,
         index: FileIndex::default(),
         torn_bytes: 0,
-        keep: None,
-        damaged: false,
+        index_anchor: None,
+        corrupt: false,
     };
     if source.header.is_none() {
-        read.found_damaged("invalid header");
+        scan.mark_corrupt("invalid header");
         if replay.is_none() {
-            read_without_header(source, &mut read).await?;
+            read_without_header(source, &mut scan).await?;
         }
-        return Ok(read);
+        return Ok(scan);
     }
-    if source.mended {
-        read.found_damaged("invalid header");
+    if source.rebuilt {
+        scan.mark_corrupt("invalid header");
     }
     let file = source.open().await?;
     let footer = source.footer(&*file).await?;
@@ -390,104 +391,106 @@ pub(crate) async fn read_source(
         .as_ref()
         .map(|(closed, _, position)| (*closed, *position));
     let unsealed = source.seal.is_none() && !source.is_rewritten();
-    let kept = match (source.exact_len(), &footer, &replay) {
-        (Some(len), None, None) => kept_index(local, &*file, source.id, len)
+    let stored = match (source.exact_len(), &footer, &replay) {
+        (Some(len), None, None) => stored_index(local, &*file, source.id, len)
             .await
             .map_err(|error| volume_error(&error))?,
         _ => None,
     };
     if let (Some((_, index, position)), None) = (footer, &replay) {
-        read.data_end = position;
-        read.index = index;
-    } else if let Some((index, anchor)) = kept {
-        read.data_end = anchor.end;
-        read.closed.len = anchor.end;
-        read.index = index;
+        scan.data_end = position;
+        scan.index = index;
+    } else if let Some((index, anchor)) = stored {
+        scan.data_end = anchor.end;
+        scan.closed.len = anchor.end;
+        scan.index = index;
     } else {
-        scan_source(source, &*file, &mut read, replay, hint).await?;
+        scan_source(source, &*file, &mut scan, replay, hint).await?;
     }
     if let Some((closed, position)) = closed
-        && position == read.data_end
+        && position == scan.data_end
     {
         // The data was synced before the footer was written; the footer may not have been.
-        read.closed = closed;
-        read.keep = None;
-        read.unsynced = unsealed.then_some((position, closed.len));
+        scan.closed = closed;
+        scan.index_anchor = None;
+        scan.unsynced = unsealed.then_some((position, closed.len));
     }
     if let Some(header) = source.header {
-        read.end_lsn = header.end_lsn(read.data_end);
+        scan.end_lsn = header.end_lsn(scan.data_end);
     }
-    Ok(read)
+    Ok(scan)
 }
 
 /// Indexes a closed file whose header is corrupt. A frame's checksum depends on its file's name and
 /// its position, so no frame is misattributed. The neighboring files supply the length and LSN. Any
 /// batch that is not found appears as a gap in its log.
-async fn read_without_header(source: &Source, read: &mut Read) -> Result<(), StoreError> {
+async fn read_without_header(source: &Source, scan: &mut FileScan) -> Result<(), StoreError> {
     let Some(end_lsn) = source.next_lsn else {
         return Ok(());
     };
     let file = source.open().await?;
     // If the file was rewritten, its recorded lengths are out of date.
-    let anew = source.begins_with_batches(&*file).await?;
-    let end = source.seal.filter(|seal| !anew && *seal <= source.size);
+    let rewritten = source.begins_with_batches(&*file).await?;
+    let end = source
+        .seal
+        .filter(|seal| !rewritten && *seal <= source.size);
     let end = end.unwrap_or(source.size);
     let footer = read_footer(&*file, source.id, end).await;
     let footer = footer.map_err(|error| volume_error(&error))?;
     let fits = |position| source.data_len.is_none_or(|len| position <= len);
-    let known = |position| anew || source.seal.is_some() || fits(position);
-    if let Some(footer) = footer.filter(|footer| known(footer.position)) {
-        read.data_end = footer.position;
-        read.closed = Closed {
+    let valid = |position| rewritten || source.seal.is_some() || fits(position);
+    if let Some(footer) = footer.filter(|footer| valid(footer.position)) {
+        scan.data_end = footer.position;
+        scan.closed = ClosedFile {
             len: end,
             footer: true,
         };
-        read.index = footer.index;
+        scan.index = footer.index;
     } else if source.exact_len().is_some_and(|len| len <= source.size) {
-        scan_source(source, &*file, read, None, None).await?;
+        scan_source(source, &*file, scan, None, None).await?;
     } else {
         return Ok(());
     }
-    read.end_lsn = end_lsn;
+    scan.end_lsn = end_lsn;
     Ok(())
 }
 
 async fn scan_source(
     source: &Source,
     file: &dyn VolumeFile,
-    read: &mut Read,
+    scan: &mut FileScan,
     mut replay: Option<&mut Replay>,
     hint: Option<&Hint>,
 ) -> Result<(), StoreError> {
     let path = path(source.id).to_string();
     let mut scanner = source.scanner(file);
     if let (Some(hint), Some(replay)) = (hint, &mut replay)
-        && source.holds_in(file, hint.anchor).await?
+        && source.contains_in(file, hint.anchor).await?
     {
-        scanner = scanner.behind(hint.anchor);
+        scanner = scanner.resume_after(hint.anchor);
         replay.table = hint.table.clone();
-        read.index = hint.index.clone();
+        scan.index = hint.index.clone();
     }
     loop {
         match scanner.next().await.map_err(|error| volume_error(&error))? {
-            Step::Round(round) => {
-                if let Some(at) = round.damaged_at {
+            Step::Commit(commit) => {
+                if let Some(at) = commit.corrupt_at {
                     tracing::error!(path, at, "journal file is corrupt");
-                    read.damaged = true;
+                    scan.corrupt = true;
                 }
-                read.index.add_round(&round);
+                scan.index.add_commit(&commit);
                 if let Some(replay) = &mut replay {
-                    replay.round(&round, &path, read.first_lsn);
+                    replay.apply_commit(&commit, &path, scan.first_lsn);
                 }
             }
             Step::End(end) => {
-                end.tell(&path);
-                read.data_end = end.data_end;
-                read.closed.len = end.data_end;
-                read.torn_bytes = end.torn_bytes;
-                read.keep = end.anchor.filter(|_| !read.damaged);
+                end.log(&path);
+                scan.data_end = end.data_end;
+                scan.closed.len = end.data_end;
+                scan.torn_bytes = end.torn_bytes;
+                scan.index_anchor = end.anchor.filter(|_| !scan.corrupt);
                 let durable = source.exact_len().is_some();
-                read.unsynced = (!durable).then_some((end.last_round, end.data_end));
+                scan.unsynced = (!durable).then_some((end.last_commit, end.data_end));
                 return Ok(());
             }
         }

@@ -8,24 +8,24 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
-use super::failing::Failing;
+use super::failing::ReadFailures;
 use super::file::FileId;
 use super::files::Files;
 use super::index::IndexStore;
 use super::queue::Command;
-use super::reader::{self, Range};
+use super::reader::{self, ReadRange};
 use super::shard::{Log, Registry, Shard};
 use super::shard_task::run_shard;
 use super::through;
 use super::through::Demand;
-use super::writer::Parts;
+use super::writer::WriterDeps;
 use super::{JournalConfig, keeper};
-use crate::backends::shards::{Shards, Task, ask, submit};
+use crate::backends::shards::{Shards, Task, call_writer, submit};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
 use crate::store::{
-    AtomicScope, Bounds, Caps, Commit, LogBatches, LogInfo, LogState, LogStore, Op, Passed, Piece,
-    Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, Wanted,
+    AtomicScope, Bounds, Caps, Commit, FetchedBatch, LogBatches, LogInfo, LogState, LogStore, Op,
+    Piece, ReadParams, Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
 };
 use crate::volume::Volume;
 use crate::volume::owned::OwnedFiles;
@@ -44,7 +44,7 @@ pub struct JournalStore {
     shards: Shards<Shard>,
     /// Each shard's writer task, if started. The inner lock serializes opening and closing a shard.
     tasks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Option<Task>>>>>,
-    known: Arc<Mutex<BTreeMap<FileId, u64>>>,
+    committed_lens: Arc<Mutex<BTreeMap<FileId, u64>>>,
     readers: Vec<mpsc::Sender<reader::Job>>,
     next_reader: AtomicUsize,
 }
@@ -59,7 +59,7 @@ impl JournalStore {
     ) -> Self {
         let counters = Arc::clone(&config.counters);
         let mut files = Files::new(Arc::clone(&volume), index, counters);
-        files.failing = Some(Failing::new(Arc::clone(&env.clock)));
+        files.failures = Some(ReadFailures::new(Arc::clone(&env.clock)));
         let files = Arc::new(files);
         let readers = (0..READERS).map(|n| {
             let (jobs, queue) = mpsc::channel(reader::JOBS_MAX);
@@ -77,34 +77,38 @@ impl JournalStore {
             registry: Arc::default(),
             shards: Shards::new(),
             tasks: Mutex::default(),
-            known: Arc::default(),
+            committed_lens: Arc::default(),
             readers,
             next_reader: AtomicUsize::new(0),
         }
     }
 
     fn reader(&self) -> Result<&mpsc::Sender<reader::Job>, StoreError> {
-        let turn = self.next_reader.fetch_add(1, Ordering::Relaxed);
+        let index = self.next_reader.fetch_add(1, Ordering::Relaxed);
         self.readers
-            .get(turn % READERS)
+            .get(index % READERS)
             .ok_or_else(|| StoreError::Offline("no reader task".to_owned()))
     }
 
-    async fn read_range(&self, id: LogId, range: Range) -> Result<Vec<Passed>, StoreError> {
+    async fn read_range(
+        &self,
+        id: LogId,
+        range: ReadRange,
+    ) -> Result<Vec<FetchedBatch>, StoreError> {
         let log = self.log(id)?;
         let bounds = reader::bounds_for(&log, range.from)?;
         if range.from >= range.upto.min(bounds.end) {
             return Ok(Vec::new());
         }
-        if let Some(passed) = reader::pass(&self.files, &log, range) {
-            return Ok(passed);
+        if let Some(batches) = reader::try_zero_copy(&self.files, &log, range) {
+            return Ok(batches);
         }
-        reader::ask(self.reader()?, |reply| reader::Job::Read(log, range, reply)).await
+        reader::request(self.reader()?, |reply| reader::Job::Read(log, range, reply)).await
     }
 
-    async fn read_all(&self, id: LogId, range: Range) -> Result<Vec<StoredBatch>, StoreError> {
+    async fn read_all(&self, id: LogId, range: ReadRange) -> Result<Vec<StoredBatch>, StoreError> {
         let read = self.read_range(id, range).await?;
-        Ok(read.into_iter().filter_map(Passed::read).collect())
+        Ok(read.into_iter().filter_map(FetchedBatch::read).collect())
     }
 
     fn log(&self, id: LogId) -> Result<Arc<Log>, StoreError> {
@@ -114,34 +118,40 @@ impl JournalStore {
     }
 
     async fn open(&self, id: ShardId, owner: OwnerEpoch) -> Result<ShardInfo, StoreError> {
-        let turn = Arc::clone(self.tasks.lock().entry(id).or_default());
-        let mut writer = turn.lock().await;
+        let lock = Arc::clone(self.tasks.lock().entry(id).or_default());
+        let mut writer = lock.lock().await;
         let ready = self.files.local().open().await;
         ready.map_err(|error| StoreError::Offline(error.to_string()))?;
         let before = self.shards.begin_opening(Shard::new(id, 0));
         if let Some(task) = writer.take() {
-            self.end(id, before, task).await;
+            self.stop_shard(id, before, task).await;
         }
         let shard = Arc::new(Shard::new(id, self.config.queue_bytes));
         let (jobs, queue) = mpsc::channel(keeper::JOBS_MAX);
-        let all = Arc::new(AtomicBool::new(true));
+        let needs_full = Arc::new(AtomicBool::new(true));
         let (files, clock) = (Arc::clone(&self.files), Arc::clone(&self.env.clock));
-        let keeper = Box::pin(keeper::run(files, clock, id, Arc::clone(&all), queue));
+        let housekeeping = Box::pin(keeper::run(
+            files,
+            clock,
+            id,
+            Arc::clone(&needs_full),
+            queue,
+        ));
         let name = format!("journal-keep-{}", id.0);
         // The task exits when the writer and rewriter drop their senders.
-        drop(self.env.runtime.spawn_io(&name, keeper));
-        let parts = Parts {
+        drop(self.env.runtime.spawn_io(&name, housekeeping));
+        let deps = WriterDeps {
             env: self.env.clone(),
             config: self.config.clone(),
             files: Arc::clone(&self.files),
             registry: Arc::clone(&self.registry),
-            known: Arc::clone(&self.known),
-            keeper: jobs,
-            all,
+            committed_lens: Arc::clone(&self.committed_lens),
+            housekeeping: jobs,
+            needs_full,
         };
         let (opened, outcome) = oneshot::channel();
         let owned = self.owned.clone();
-        let task = run_shard(parts, owned, Arc::clone(&shard), owner, opened);
+        let task = run_shard(deps, owned, Arc::clone(&shard), owner, opened);
         let name = format!("journal-{}", id.0);
         let task = self.env.runtime.spawn_io(&name, Box::pin(task));
         *writer = Some(Task(task));
@@ -152,18 +162,18 @@ impl JournalStore {
     }
 
     /// Closes a shard and waits for its writer to exit.
-    async fn end(&self, id: ShardId, shard: Option<Arc<Shard>>, task: Task) {
-        task.end(shard).await;
+    async fn stop_shard(&self, id: ShardId, shard: Option<Arc<Shard>>, task: Task) {
+        task.close_and_join(shard).await;
         self.registry.remove_shard(id);
         self.files.remove_shard(id);
     }
 
     async fn close_one(&self, id: ShardId) -> Result<(), StoreError> {
-        let turn = Arc::clone(self.tasks.lock().entry(id).or_default());
-        let mut writer = turn.lock().await;
+        let lock = Arc::clone(self.tasks.lock().entry(id).or_default());
+        let mut writer = lock.lock().await;
         let shard = self.shards.remove(id);
         if let Some(task) = writer.take() {
-            self.end(id, shard, task).await;
+            self.stop_shard(id, shard, task).await;
         }
         Ok(())
     }
@@ -180,23 +190,23 @@ impl JournalStore {
         let log = self.log(rewrite.log)?;
         log.check()?;
         let (reply, outcome) = oneshot::channel();
-        log.shard.rewrites.push(rewrite, reply);
+        log.shard.compactions.push(rewrite, reply);
         drop(log);
         let ended = || StoreError::Offline("the shard is closed".to_owned());
         outcome.await.map_err(|_| ended())?
     }
 
-    fn through(
+    fn read_bulk(
         &self,
         logs: &[(LogId, i64)],
-        is_worth: fn(&Demand) -> bool,
+        should_scan: fn(&Demand) -> bool,
     ) -> Option<mpsc::Receiver<LogBatches>> {
         let known = |(id, from): &(LogId, i64)| Some((self.registry.get(*id)?, *from));
         through::start(
             &self.env,
             &self.files,
             logs.iter().filter_map(known),
-            is_worth,
+            should_scan,
         )
     }
 }
@@ -247,7 +257,7 @@ impl LogStore for JournalStore {
     fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState> {
         Box::pin(async move {
             let log = self.log(id)?;
-            ask(&*log.shard, |reply| Command::Acquire(id, epoch, reply)).await
+            call_writer(&*log.shard, |reply| Command::Acquire(id, epoch, reply)).await
         })
     }
 
@@ -263,12 +273,12 @@ impl LogStore for JournalStore {
         max_bytes: usize,
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        let range = Range {
+        let range = ReadRange {
             from,
             max_bytes,
             upto,
-            within: false,
-            passes: None,
+            strict: false,
+            zero_copy: None,
         };
         Box::pin(self.read_all(id, range))
     }
@@ -280,31 +290,31 @@ impl LogStore for JournalStore {
         max_bytes: usize,
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        let range = Range {
+        let range = ReadRange {
             from,
             max_bytes,
             upto,
-            within: true,
-            passes: None,
+            strict: true,
+            zero_copy: None,
         };
         Box::pin(self.read_all(id, range))
     }
 
     fn read_through(&self, logs: &[(LogId, i64)]) -> Option<mpsc::Receiver<LogBatches>> {
-        self.through(logs, Demand::is_of_many)
+        self.read_bulk(logs, Demand::has_many_logs)
     }
 
     fn read_dense(&self, logs: &[(LogId, i64)]) -> Option<mpsc::Receiver<LogBatches>> {
-        self.through(logs, Demand::is_dense)
+        self.read_bulk(logs, Demand::is_dense)
     }
 
-    fn pass_on(&self, id: LogId, wanted: Wanted) -> StoreFuture<'_, Vec<Passed>> {
-        let range = Range {
-            from: wanted.from,
-            max_bytes: wanted.max_bytes,
-            upto: wanted.upto,
-            within: wanted.within,
-            passes: Some(self.env.clock.monotonic()),
+    fn pass_on(&self, id: LogId, params: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {
+        let range = ReadRange {
+            from: params.from,
+            max_bytes: params.max_bytes,
+            upto: params.upto,
+            strict: params.within,
+            zero_copy: Some(self.env.clock.monotonic()),
         };
         Box::pin(self.read_range(id, range))
     }
@@ -319,7 +329,7 @@ impl LogStore for JournalStore {
             let log = self.log(id)?;
             log.check()?;
             let job = |reply| reader::Job::Find(log, from, timestamp_ms, reply);
-            reader::ask(self.reader()?, job).await
+            reader::request(self.reader()?, job).await
         })
     }
 
@@ -328,7 +338,7 @@ impl LogStore for JournalStore {
             let log = self.log(id)?;
             reader::bounds_for(&log, from)?;
             let job = |reply| reader::Job::Pieces(log, from, min_bytes, reply);
-            reader::ask(self.reader()?, job).await
+            reader::request(self.reader()?, job).await
         })
     }
 

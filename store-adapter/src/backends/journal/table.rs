@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::frame::{Frame, Kind};
 use super::payload::CatalogueEntry;
-use super::scan::FoundRound;
+use super::scan::ScannedCommit;
 use crate::ids::{LeaderEpoch, LogId};
 use crate::store::{Append, Bounds, StoreError};
 
@@ -19,7 +19,7 @@ pub(crate) struct Entry {
     /// The topic's name.
     pub(crate) name: Arc<str>,
     /// The log sequence number (LSN) of the frame that created the log.
-    pub(crate) birth: u64,
+    pub(crate) create_lsn: u64,
     /// The log start and end offsets.
     pub(crate) bounds: Bounds,
     /// The leader epoch that may write to the log.
@@ -27,29 +27,29 @@ pub(crate) struct Entry {
     /// The leader epoch of the last batch.
     pub(crate) last_epoch: Option<LeaderEpoch>,
     /// The error that keeps the log offline, if any.
-    pub(crate) damaged: Option<StoreError>,
+    pub(crate) corruption: Option<StoreError>,
     /// Whether the only corruption is missing batches. Every recovery detects that again, so it is
     /// not persisted, and restoring the missing file repairs the log.
-    pub(crate) only_hole: bool,
+    pub(crate) gap_only: bool,
 }
 
 impl Entry {
     /// A new, empty log.
-    pub(crate) fn new(name: Arc<str>, birth: u64) -> Self {
+    pub(crate) fn new(name: Arc<str>, create_lsn: u64) -> Self {
         Self {
             name,
-            birth,
+            create_lsn,
             bounds: Bounds::default(),
             epoch: None,
             last_epoch: None,
-            damaged: None,
-            only_hole: false,
+            corruption: None,
+            gap_only: false,
         }
     }
 
     /// Fails if the log is corrupt or `epoch` is not its current leader epoch.
     pub(crate) fn check_epoch(&self, epoch: LeaderEpoch) -> Result<(), StoreError> {
-        if let Some(error) = &self.damaged {
+        if let Some(error) = &self.corruption {
             return Err(error.clone());
         }
         if self.epoch == Some(epoch) {
@@ -100,12 +100,12 @@ pub(crate) type Table = BTreeMap<LogId, Entry>;
 
 /// An undo record: a log's previous value in [`Staged`].
 #[derive(Debug)]
-enum Before {
+enum Undo {
     /// The log had no staged change.
     Unchanged,
     /// The staged bounds, epoch and last epoch, which are the only fields that change in place.
     /// Every append takes this path, so it avoids cloning the entry.
-    Held(Bounds, Option<LeaderEpoch>, Option<LeaderEpoch>),
+    Fields(Bounds, Option<LeaderEpoch>, Option<LeaderEpoch>),
     /// The whole staged entry, or `None` for a staged deletion.
     Changed(Option<Entry>),
 }
@@ -116,7 +116,7 @@ enum Before {
 pub(crate) struct Staged {
     changed: BTreeMap<LogId, Option<Entry>>,
     /// The undo log for the current group.
-    undo: Vec<(LogId, Before)>,
+    undo: Vec<(LogId, Undo)>,
 }
 
 impl Staged {
@@ -132,15 +132,15 @@ impl Staged {
     /// [`Staged::undo_group`] restores only those.
     pub(crate) fn change(&mut self, table: &Table, log: LogId) -> Result<&mut Entry, StoreError> {
         let (changed, before) = match self.changed.entry(log) {
-            MapEntry::Occupied(held) => {
-                let held = held.into_mut();
-                let entry = held.as_ref().ok_or(StoreError::NotFound)?;
-                let before = Before::Held(entry.bounds, entry.epoch, entry.last_epoch);
-                (held, before)
+            MapEntry::Occupied(occupied) => {
+                let staged = occupied.into_mut();
+                let entry = staged.as_ref().ok_or(StoreError::NotFound)?;
+                let before = Undo::Fields(entry.bounds, entry.epoch, entry.last_epoch);
+                (staged, before)
             }
             MapEntry::Vacant(place) => {
                 let entry = table.get(&log).cloned().ok_or(StoreError::NotFound)?;
-                (place.insert(Some(entry)), Before::Unchanged)
+                (place.insert(Some(entry)), Undo::Unchanged)
             }
         };
         self.undo.push((log, before));
@@ -150,7 +150,7 @@ impl Staged {
     /// Creates (`Some`) or deletes (`None`) a log.
     pub(crate) fn set(&mut self, log: LogId, entry: Option<Entry>) {
         let before = self.changed.insert(log, entry);
-        let before = before.map_or(Before::Unchanged, Before::Changed);
+        let before = before.map_or(Undo::Unchanged, Undo::Changed);
         self.undo.push((log, before));
     }
 
@@ -163,16 +163,16 @@ impl Staged {
     pub(crate) fn undo_group(&mut self) {
         while let Some((log, before)) = self.undo.pop() {
             match before {
-                Before::Unchanged => {
+                Undo::Unchanged => {
                     self.changed.remove(&log);
                 }
-                Before::Held(bounds, epoch, last_epoch) => {
+                Undo::Fields(bounds, epoch, last_epoch) => {
                     if let Some(Some(entry)) = self.changed.get_mut(&log) {
                         (entry.bounds, entry.epoch) = (bounds, epoch);
                         entry.last_epoch = last_epoch;
                     }
                 }
-                Before::Changed(entry) => {
+                Undo::Changed(entry) => {
                     self.changed.insert(log, entry);
                 }
             }
@@ -180,9 +180,9 @@ impl Staged {
     }
 
     /// Sets a new log's creation LSN, which is known only once its frame has a position.
-    pub(crate) fn set_birth(&mut self, log: LogId, lsn: u64) {
+    pub(crate) fn set_create_lsn(&mut self, log: LogId, lsn: u64) {
         if let Some(Some(entry)) = self.changed.get_mut(&log) {
-            entry.birth = lsn;
+            entry.create_lsn = lsn;
         }
     }
 
@@ -229,21 +229,21 @@ impl Replay {
     }
 
     /// Applies a group commit from the file at `path`. `lsn` is the LSN of the file's position 0.
-    pub(crate) fn round(&mut self, round: &FoundRound, path: &str, lsn: u64) {
-        for found in &round.frames {
+    pub(crate) fn apply_commit(&mut self, apply_commit: &ScannedCommit, path: &str, lsn: u64) {
+        for found in &apply_commit.frames {
             let at = lsn.saturating_add(found.position);
             self.frame(&found.frame, &found.payload, path, at);
         }
-        for frame in &round.bad_batches {
+        for frame in &apply_commit.bad_batches {
             let what = format!("the batch at offset {} is corrupt", frame.base);
-            self.damage(frame.log, frame.last().saturating_add(1), path, &what);
+            self.mark_corrupt(frame.log, frame.last().saturating_add(1), path, &what);
         }
-        match (&round.ends, round.damaged_at) {
+        match (&apply_commit.ends, apply_commit.corrupt_at) {
             (Some(ends), _) => {
                 for (log, end) in ends {
-                    let held = self.table.get(log).map(|entry| entry.bounds.end);
-                    if held != Some(*end) {
-                        self.damage(*log, *end, path, "a batch is missing");
+                    let known_end = self.table.get(log).map(|entry| entry.bounds.end);
+                    if known_end != Some(*end) {
+                        self.mark_corrupt(*log, *end, path, "a batch is missing");
                     }
                     self.suspects.remove(log);
                 }
@@ -262,7 +262,7 @@ impl Replay {
     pub(crate) fn finish(mut self) -> Table {
         for (log, error) in self.suspects {
             if let Some(entry) = self.table.get_mut(&log) {
-                entry.damaged.get_or_insert(error);
+                entry.corruption.get_or_insert(error);
             }
         }
         self.table
@@ -306,7 +306,7 @@ impl Replay {
             }
             _ => {
                 let what = format!("batches are missing before offset {}", frame.base);
-                self.damage(frame.log, end, path, &what);
+                self.mark_corrupt(frame.log, end, path, &what);
             }
         }
     }
@@ -335,13 +335,13 @@ impl Replay {
         self.suspects.clear();
     }
 
-    fn damage(&mut self, log: LogId, end: i64, path: &str, what: &str) {
+    fn mark_corrupt(&mut self, log: LogId, end: i64, path: &str, what: &str) {
         let entry = self
             .table
             .entry(log)
             .or_insert_with(|| Entry::new(Arc::from(""), 0));
         entry.bounds.end = entry.bounds.end.max(end);
-        entry.damaged.get_or_insert_with(|| corrupt(path, what));
+        entry.corruption.get_or_insert_with(|| corrupt(path, what));
     }
 }
 
@@ -356,20 +356,20 @@ fn corrupt(path: &str, why: &str) -> StoreError {
 pub(crate) fn from_catalogue(part: CatalogueEntry) -> Entry {
     Entry {
         name: Arc::from(part.name),
-        birth: part.birth,
+        create_lsn: part.create_lsn,
         bounds: Bounds {
             start: part.start,
             end: part.end,
         },
         epoch: part.epoch,
         last_epoch: part.last_epoch,
-        damaged: part.damaged.then(|| {
+        corruption: part.corrupt.then(|| {
             corrupt(
                 "the shard's journal",
                 "an earlier recovery found it corrupt",
             )
         }),
-        only_hole: false,
+        gap_only: false,
     }
 }
 
@@ -377,12 +377,12 @@ pub(crate) fn from_catalogue(part: CatalogueEntry) -> Entry {
 pub(crate) fn to_catalogue(log: LogId, entry: &Entry) -> CatalogueEntry {
     CatalogueEntry {
         log,
-        birth: entry.birth,
+        create_lsn: entry.create_lsn,
         start: entry.bounds.start,
         end: entry.bounds.end,
         epoch: entry.epoch,
         last_epoch: entry.last_epoch,
-        damaged: entry.damaged.is_some() && !entry.only_hole,
+        corrupt: entry.corruption.is_some() && !entry.gap_only,
         name: entry.name.to_string(),
     }
 }

@@ -13,7 +13,7 @@ use super::file::FileId;
 use super::files::Files;
 use super::frame::Kind;
 use super::reader::bounds_for;
-use super::scan::{Found, Scanner, Step};
+use super::scan::{ScannedFrame, Scanner, Step};
 use super::shard::Log;
 use crate::ids::LogId;
 use crate::runtime::Env;
@@ -21,8 +21,8 @@ use crate::store::{LogBatches, StoredBatch};
 use crate::volume::VolumeError;
 
 /// Number of group commits that may be buffered for the receiver.
-const AHEAD: usize = 4;
-/// [`Demand::is_of_many`] reads a whole file if at least this many logs need it.
+const BUFFERED_COMMITS: usize = 4;
+/// [`Demand::has_many_logs`] reads a whole file if at least this many logs need it.
 const LOGS_MIN: usize = 16;
 /// [`Demand::is_dense`] reads a whole file if that costs at most this many bytes per needed byte.
 const READ_PER_WANTED_MAX: u64 = 4;
@@ -37,7 +37,7 @@ pub(crate) struct Demand {
 }
 
 impl Demand {
-    pub(crate) fn is_of_many(&self) -> bool {
+    pub(crate) fn has_many_logs(&self) -> bool {
         self.logs >= LOGS_MIN
     }
 
@@ -51,7 +51,7 @@ type Part = (FileId, u64, u64);
 
 /// The offset range still to be read from one log.
 #[derive(Debug)]
-struct Wanted {
+struct OffsetRange {
     /// The offset that the next batch must contain.
     next: i64,
     /// The end offset, exclusive.
@@ -61,7 +61,7 @@ struct Wanted {
 /// The offset ranges to read, and the files to scan for them.
 #[derive(Debug)]
 struct Plan {
-    logs: BTreeMap<LogId, Wanted>,
+    logs: BTreeMap<LogId, OffsetRange>,
     files: BTreeSet<FileId>,
 }
 
@@ -71,52 +71,52 @@ impl Plan {
     fn new(
         files: &Files,
         logs: impl Iterator<Item = (Arc<Log>, i64)>,
-        is_worth: fn(&Demand) -> bool,
+        should_scan: fn(&Demand) -> bool,
     ) -> Self {
-        let logs: Vec<_> = logs.map(|(log, next)| wanted(&log, next)).collect();
-        let mut wanting: BTreeMap<FileId, Demand> = BTreeMap::new();
+        let logs: Vec<_> = logs.map(|(log, next)| locate_range(&log, next)).collect();
+        let mut demands: BTreeMap<FileId, Demand> = BTreeMap::new();
         for (file, bytes, end) in logs.iter().flat_map(|(_, _, parts)| parts) {
-            let demand = wanting.entry(*file).or_default();
+            let demand = demands.entry(*file).or_default();
             demand.logs += 1;
             demand.bytes = demand.bytes.saturating_add(*bytes);
             demand.len = demand.len.max(*end);
         }
-        wanting.retain(|file, demand| {
+        demands.retain(|file, demand| {
             demand.len = demand.len.max(files.closed_len(*file));
-            is_worth(demand)
+            should_scan(demand)
         });
         let mut plan = Self {
             logs: BTreeMap::new(),
             files: BTreeSet::new(),
         };
-        for (log, wanted, files) in logs {
+        for (log, range, files) in logs {
             let files = files.into_iter().map(|(file, ..)| file);
             let files: Vec<_> = files
-                .take_while(|file| wanting.contains_key(file))
+                .take_while(|file| demands.contains_key(file))
                 .collect();
             if !files.is_empty() {
                 plan.files.extend(files);
-                plan.logs.insert(log, wanted);
+                plan.logs.insert(log, range);
             }
         }
         plan
     }
 
     /// Returns the frame's batch if it is the next one needed for its log.
-    fn take(&mut self, found: &Found) -> Option<(LogId, StoredBatch)> {
+    fn take(&mut self, found: &ScannedFrame) -> Option<(LogId, StoredBatch)> {
         let frame = found.frame;
-        let wanted = self.logs.get_mut(&frame.log)?;
-        let next = (frame.base..=frame.last()).contains(&wanted.next);
-        if frame.kind != Kind::Append || !next || frame.last() >= wanted.upto {
+        let range = self.logs.get_mut(&frame.log)?;
+        let next = (frame.base..=frame.last()).contains(&range.next);
+        if frame.kind != Kind::Append || !next || frame.last() >= range.upto {
             return None;
         }
-        wanted.next = frame.last().saturating_add(1);
+        range.next = frame.last().saturating_add(1);
         Some((frame.log, batch(found)?))
     }
 }
 
 /// Returns a log's offset range to read, and the files that hold it.
-fn wanted(log: &Log, next: i64) -> (LogId, Wanted, Vec<Part>) {
+fn locate_range(log: &Log, next: i64) -> (LogId, OffsetRange, Vec<Part>) {
     let upto = log.bounds.borrow().end;
     let index = log.index.read();
     let sealed = index.sealed.at_offset(next);
@@ -126,12 +126,12 @@ fn wanted(log: &Log, next: i64) -> (LogId, Wanted, Vec<Part>) {
     let end = extents.last().map_or(0, Extent::end);
     let active = index.active_file.map(|file| (file, bytes, end));
     let files = sealed.chain(active).collect();
-    (log.id, Wanted { next, upto }, files)
+    (log.id, OffsetRange { next, upto }, files)
 }
 
 /// The batch in an append frame. The frame may also cover earlier offsets that compaction removed,
 /// so the base offset comes from the batch.
-fn batch(found: &Found) -> Option<StoredBatch> {
+fn batch(found: &ScannedFrame) -> Option<StoredBatch> {
     let bytes = found.payload.clone();
     if bytes.len() != found.frame.payload_len as usize {
         return None;
@@ -145,19 +145,19 @@ fn batch(found: &Found) -> Option<StoredBatch> {
 }
 
 /// Starts a task that reads the durable batches of each log from its given offset. Returns `None`
-/// if `is_worth` selects no file, so that reading log by log is just as cheap.
+/// if `is_worth_copying` selects no file, so that reading log by log is just as cheap.
 pub(crate) fn start(
     env: &Env,
     files: &Arc<Files>,
     logs: impl Iterator<Item = (Arc<Log>, i64)>,
-    is_worth: fn(&Demand) -> bool,
+    should_scan: fn(&Demand) -> bool,
 ) -> Option<mpsc::Receiver<LogBatches>> {
     let logs = logs.filter(|(log, from)| bounds_for(log, *from).is_ok());
-    let plan = Plan::new(files, logs, is_worth);
+    let plan = Plan::new(files, logs, should_scan);
     if plan.files.is_empty() {
         return None;
     }
-    let (batches, receiver) = mpsc::channel(AHEAD);
+    let (batches, receiver) = mpsc::channel(BUFFERED_COMMITS);
     let task = run(Arc::clone(files), plan, batches);
     // The task ends when the plan is done or the receiver is dropped.
     drop(env.runtime.spawn_io("journal-through", Box::pin(task)));
@@ -192,13 +192,13 @@ async fn read(
         None => (file.size().await?, false),
     };
     let mut scanner = Scanner::new(&*file, id.seed(), limit, exact).keeping_batches();
-    while let Step::Round(round) = scanner.next().await? {
-        if round.damaged_at.is_some() {
+    while let Step::Commit(commit) = scanner.next().await? {
+        if commit.corrupt_at.is_some() {
             break;
         }
-        let found = round.frames.iter();
-        let some: LogBatches = found.filter_map(|found| plan.take(found)).collect();
-        if !some.is_empty() && batches.send(some).await.is_err() {
+        let found = commit.frames.iter();
+        let planned: LogBatches = found.filter_map(|found| plan.take(found)).collect();
+        if !planned.is_empty() && batches.send(planned).await.is_err() {
             return Ok(false);
         }
     }

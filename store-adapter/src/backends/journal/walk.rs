@@ -10,45 +10,45 @@ use bytes::Bytes;
 use super::extents::{Extent, SPAN_MAX};
 use super::file::Seed;
 use super::frame::{self, Check, FRAME_HEADER_BYTES, FRAME_HEADER_LEN, Frame, Kind};
-use super::opened::{Mark, Opened, RUN_MIN};
-use super::reader::Range;
+use super::opened::{Mark, OpenFile, ZERO_COPY_RUN_MIN};
+use super::reader::ReadRange;
 use crate::ids::LogId;
-use crate::store::{Bounds, Passed, StoredBatch};
+use crate::store::{Bounds, FetchedBatch, StoredBatch};
 
 /// The batches that a read has collected so far, and its limits.
-pub(crate) struct Taken {
-    pub(crate) batches: Vec<Passed>,
+pub(crate) struct ReadState {
+    pub(crate) batches: Vec<FetchedBatch>,
     pub(crate) bytes: usize,
     pub(crate) max_bytes: usize,
     /// The offset that the next batch must hold.
     pub(crate) next: i64,
     pub(crate) upto: i64,
     /// Read-ahead has been requested up to this offset.
-    pub(crate) ahead: i64,
+    pub(crate) prefetched: i64,
     /// Whether `max_bytes` also applies to the first batch.
-    pub(crate) within: bool,
+    pub(crate) strict: bool,
     /// Number of retries because a file was rewritten or deleted during the read.
     pub(crate) retries: u32,
     /// The current time, if the caller accepts file ranges (zero-copy) in place of bytes.
-    pub(crate) passes: Option<Duration>,
+    pub(crate) zero_copy: Option<Duration>,
     /// Marks for the large batches verified in the last buffer, with their frame positions.
-    pub(crate) found: Vec<(u64, Mark)>,
+    pub(crate) marks: Vec<(u64, Mark)>,
 }
 
-impl Taken {
+impl ReadState {
     /// Starts a read of `range` in a log with these bounds.
-    pub(crate) fn nothing(range: Range, bounds: Bounds) -> Self {
+    pub(crate) fn new(range: ReadRange, bounds: Bounds) -> Self {
         Self {
             batches: Vec::new(),
             bytes: 0,
             max_bytes: range.max_bytes,
             next: range.from,
             upto: range.upto.min(bounds.end),
-            ahead: 0,
-            within: range.within,
+            prefetched: 0,
+            strict: range.strict,
             retries: 0,
-            passes: range.passes,
-            found: Vec::new(),
+            zero_copy: range.zero_copy,
+            marks: Vec::new(),
         }
     }
 
@@ -58,20 +58,20 @@ impl Taken {
     }
 
     /// Whether a batch of `len` bytes would exceed the byte limit.
-    fn is_too_much(&self, len: usize) -> bool {
+    fn exceeds_limit(&self, len: usize) -> bool {
         let over = self.bytes.saturating_add(len) > self.max_bytes;
-        over && (self.within || !self.batches.is_empty())
+        over && (self.strict || !self.batches.is_empty())
     }
 
     /// Whether the index alone shows that `extent` is a single batch that exceeds the byte limit.
-    pub(crate) fn leaves(&self, extent: &Extent) -> bool {
+    pub(crate) fn is_too_large(&self, extent: &Extent) -> bool {
         let batch = extent.span.saturating_sub(FRAME_HEADER_BYTES);
-        u64::from(extent.span) > SPAN_MAX && self.is_too_much(batch as usize)
+        u64::from(extent.span) > SPAN_MAX && self.exceeds_limit(batch as usize)
     }
 
     /// Adds a batch of `len` bytes. If it exceeds a limit, ends the read and returns `false`.
-    fn push(&mut self, base_offset: i64, len: usize, batch: Passed) -> bool {
-        if self.is_too_much(len) || base_offset >= self.upto {
+    fn push(&mut self, base_offset: i64, len: usize, batch: FetchedBatch) -> bool {
+        if self.exceeds_limit(len) || base_offset >= self.upto {
             self.upto = self.next;
             return false;
         }
@@ -83,30 +83,38 @@ impl Taken {
 
     /// Adds consecutive recently verified batches as file ranges, if there are enough to justify
     /// zero-copy. Returns whether it added a batch or ended the read.
-    pub(crate) fn pass(&mut self, log: LogId, opened: &Opened, extents: &[Extent]) -> bool {
+    pub(crate) fn push_ranges(
+        &mut self,
+        log: LogId,
+        opened: &OpenFile,
+        extents: &[Extent],
+    ) -> bool {
         let before = (self.batches.len(), self.upto);
-        let pays = self.pays(log, opened, extents);
-        for extent in extents.iter().take_while(|_| pays) {
+        let zero_copy = self.can_zero_copy(log, opened, extents);
+        for extent in extents.iter().take_while(|_| zero_copy) {
             let is_next = (extent.base..=extent.last).contains(&self.next);
             if self.is_full() || !is_next || extent.last >= self.upto {
                 break;
             }
-            let trusted = self.passes.and_then(|now| opened.trusted(log, extent, now));
+            let trusted = self
+                .zero_copy
+                .and_then(|now| opened.verified_range(log, extent, now));
             let Some(range) = trusted else {
                 break;
             };
             let last_offset = extent.last;
-            let passed = Passed::File { range, last_offset };
-            if !self.push(extent.base, batch_len(extent), passed) {
+            let batch = FetchedBatch::File { range, last_offset };
+            if !self.push(extent.base, batch_len(extent), batch) {
                 break;
             }
         }
         before != (self.batches.len(), self.upto)
     }
 
-    /// Whether `extents` starts with [`RUN_MIN`] bytes or more that can be sent without a read.
-    pub(crate) fn pays(&self, log: LogId, opened: &Opened, extents: &[Extent]) -> bool {
-        let Some(now) = self.passes else {
+    /// Whether `extents` starts with [`ZERO_COPY_RUN_MIN`] bytes or more that can be sent without a
+    /// read.
+    pub(crate) fn can_zero_copy(&self, log: LogId, opened: &OpenFile, extents: &[Extent]) -> bool {
+        let Some(now) = self.zero_copy else {
             return false;
         };
         let wanted = self.max_bytes.saturating_sub(self.bytes);
@@ -115,11 +123,11 @@ impl Taken {
             let with = run.saturating_add(batch_len(extent));
             let fits = run == 0 || with <= wanted;
             let trusted = fits && extent.last < self.upto;
-            if !trusted || opened.trusted(log, extent, now).is_none() {
+            if !trusted || opened.verified_range(log, extent, now).is_none() {
                 return false;
             }
             run = with;
-            if run >= RUN_MIN {
+            if run >= ZERO_COPY_RUN_MIN {
                 return true;
             }
         }
@@ -133,14 +141,14 @@ fn batch_len(extent: &Extent) -> usize {
 }
 
 /// Searches the frames of one buffer, which was read from `position` in the file.
-pub(crate) struct Walk<'a> {
+pub(crate) struct Extractor<'a> {
     log: LogId,
     seed: Seed,
     position: u64,
     bytes: &'a Bytes,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> Extractor<'a> {
     pub(crate) fn new(log: LogId, seed: Seed, position: u64, bytes: &'a Bytes) -> Self {
         Self {
             log,
@@ -150,11 +158,11 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Adds the log's batches to `taken` in offset order, from the one that holds `taken.next`.
-    pub(crate) fn take(&self, taken: &mut Taken) {
+    /// Adds the log's batches to `state` in offset order, from the one that holds `taken.next`.
+    pub(crate) fn extract(&self, state: &mut ReadState) {
         let mut at = 0;
-        while !taken.is_full() && at < self.bytes.len() {
-            let Some(found) = self.next(at, taken.next) else {
+        while !state.is_full() && at < self.bytes.len() {
+            let Some(found) = self.next(at, state.next) else {
                 break;
             };
             at = found + self.len_at(found);
@@ -162,20 +170,20 @@ impl<'a> Walk<'a> {
                 break;
             };
             let (base, len) = (batch.base_offset, batch.bytes.len());
-            let took = taken.push(base, len, Passed::Read(batch));
-            if let Some(now) = taken.passes.filter(|_| took) {
-                taken.found.extend(self.mark(found, now));
+            let took = state.push(base, len, FetchedBatch::Read(batch));
+            if let Some(now) = state.zero_copy.filter(|_| took) {
+                state.marks.extend(self.mark(found, now));
             }
         }
     }
 
     /// The base offset of the first intact batch that starts after `offset`. Checksums rule out
     /// bytes that only resemble a frame.
-    pub(crate) fn behind(&self, offset: i64) -> Option<i64> {
+    pub(crate) fn next_intact_offset(&self, offset: i64) -> Option<i64> {
         let begins = |at: usize| {
             let (frame, _) = Frame::decode(self.bytes.get(at..)?)?;
-            let behind = frame.log == self.log && frame.base > offset;
-            (behind && self.holds(at, frame.base)).then_some(frame.base)
+            let is_later = frame.log == self.log && frame.base > offset;
+            (is_later && self.holds(at, frame.base)).then_some(frame.base)
         };
         (0..self.bytes.len()).find_map(begins)
     }

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::copying::Needed;
+use super::copying::LiveExtents;
 use super::extents::Extent;
 use super::file::FileId;
 use super::files::Files;
@@ -22,19 +22,19 @@ const GAP_MAX: u64 = 16 << 10;
 /// Extents with their data, sorted by log and offset.
 #[derive(Debug)]
 pub(super) struct Window<'a> {
-    pub(super) extents: Vec<(&'a Needed, &'a Extent, Bytes)>,
+    pub(super) extents: Vec<(&'a LiveExtents, &'a Extent, Bytes)>,
     /// Bytes read from files for this window.
     pub(super) read: u64,
 }
 
 /// The extents still to be read, sorted by file and position.
 #[derive(Debug)]
-pub(super) struct Windows<'a>(std::vec::IntoIter<(&'a Needed, &'a Extent)>);
+pub(super) struct Windows<'a>(std::vec::IntoIter<(&'a LiveExtents, &'a Extent)>);
 
 impl<'a> Windows<'a> {
-    pub(super) fn of(needed: impl Iterator<Item = &'a Needed>) -> Self {
-        let each = |one: &'a Needed| one.extents.iter().map(move |extent| (one, extent));
-        let mut extents: Vec<_> = needed.flat_map(each).collect();
+    pub(super) fn of(live: impl Iterator<Item = &'a LiveExtents>) -> Self {
+        let each = |one: &'a LiveExtents| one.extents.iter().map(move |extent| (one, extent));
+        let mut extents: Vec<_> = live.flat_map(each).collect();
         extents.sort_unstable_by_key(|(one, extent)| (one.file, extent.position));
         Self(extents.into_iter())
     }
@@ -44,7 +44,7 @@ impl<'a> Windows<'a> {
         let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let (mut extents, mut read) = (Vec::new(), 0);
         while read < WINDOW_BYTES
-            && let Some((file, part, count)) = self.part(WINDOW_BYTES - read)
+            && let Some((file, part, count)) = self.plan_read(WINDOW_BYTES - read)
         {
             let (file, len) = (files.handle(file).await?, part.end - part.start);
             let bytes = file.read_at(part.start, size(len)).await?;
@@ -60,12 +60,12 @@ impl<'a> Windows<'a> {
     }
 
     /// Plans the next read, of up to about `bytes`. Returns its file, range and number of extents.
-    fn part(&self, bytes: u64) -> Option<(FileId, Range<u64>, usize)> {
+    fn plan_read(&self, bytes: u64) -> Option<(FileId, Range<u64>, usize)> {
         let ((first, extent), rest) = self.0.as_slice().split_first()?;
         let mut part = extent.position..extent.end();
         let near = rest.iter().take_while(|(one, extent)| {
-            let room = part.end - part.start < bytes;
-            room && one.file == first.file && extent.widen(&mut part, GAP_MAX).is_some()
+            let fits = part.end - part.start < bytes;
+            fits && one.file == first.file && extent.extend_range(&mut part, GAP_MAX).is_some()
         });
         let count = 1 + near.count();
         Some((first.file, part, count))

@@ -14,11 +14,11 @@ use tokio::sync::{mpsc, watch};
 
 use super::file::FileId;
 use super::files::{Files, path};
-use super::garbage::Garbage;
+use super::garbage::ReclaimState;
 use super::index::Changes;
 use super::keeper::Job;
-use super::queue::{Command, Queued, answer};
-use super::recovery::{Current, Opened};
+use super::queue::{Command, Queued, respond};
+use super::recovery::{ActiveFile, RecoveredShard};
 use super::rewrite::Rewriter;
 use super::round::{Encoded, Pending, Plan};
 use super::shard::{Log, Registry, Shard};
@@ -39,38 +39,38 @@ const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
 /// The writer's dependencies, other than its shard.
 #[derive(Debug, Clone)]
-pub(crate) struct Parts {
+pub(crate) struct WriterDeps {
     pub(crate) env: Env,
     pub(crate) config: JournalConfig,
     pub(crate) files: Arc<Files>,
     pub(crate) registry: Arc<Registry>,
     /// Committed data length of each file whose write or sync failed. Recovery uses it if this
     /// process reopens the shard.
-    pub(crate) known: Arc<Mutex<BTreeMap<FileId, u64>>>,
-    pub(crate) keeper: mpsc::Sender<Job>,
+    pub(crate) committed_lens: Arc<Mutex<BTreeMap<FileId, u64>>>,
+    pub(crate) housekeeping: mpsc::Sender<Job>,
     /// Whether the next checkpoint of the local index must hold all logs.
-    pub(crate) all: Arc<AtomicBool>,
+    pub(crate) needs_full: Arc<AtomicBool>,
 }
 
 /// The writer of one shard.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    pub(super) parts: Parts,
+    pub(super) deps: WriterDeps,
     pub(super) shard: Arc<Shard>,
     pub(super) claim: Arc<Claim>,
     /// State shared with the rewriter, which reclaims disk space.
-    pub(super) garbage: Arc<Garbage>,
+    pub(super) reclaim: Arc<ReclaimState>,
     pub(super) table: Table,
     pub(super) logs: BTreeMap<LogId, Arc<Log>>,
-    pub(super) current: Current,
+    pub(super) current: ActiveFile,
     /// Reference count of each closed file: the number of logs with batches in it.
     pub(super) refs: BTreeMap<FileId, usize>,
     /// For each log with a failed write, the number of the last command that must also fail.
     failed: BTreeMap<LogId, u64>,
     /// The current file may hold a failed group commit, so the writer must roll before the next.
-    pub(super) must_leave: bool,
+    pub(super) must_roll: bool,
     /// Files whose data length is recorded only in the next file's header.
-    pub(super) unsure: BTreeSet<FileId>,
+    pub(super) footerless: BTreeSet<FileId>,
     /// Logs that changed since the last checkpoint of the local index.
     dirty: BTreeSet<LogId>,
     /// Bytes written since that checkpoint.
@@ -80,54 +80,54 @@ pub(crate) struct Writer {
 /// Why a group commit failed.
 enum Failure {
     /// Nothing was written.
-    Nothing(StoreError),
+    NotWritten(StoreError),
     /// The frames may be in the file, or may still reach it.
-    Unsure(VolumeError),
+    InDoubt(VolumeError),
 }
 
 impl Writer {
     /// Creates the writer of a recovered shard and publishes its logs.
-    pub(crate) fn new(parts: Parts, shard: Arc<Shard>, opened: Opened) -> Self {
+    pub(crate) fn new(deps: WriterDeps, shard: Arc<Shard>, recovered: RecoveredShard) -> Self {
         let mut logs = BTreeMap::new();
-        let mut indexes = opened.indexes;
-        for (id, entry) in &opened.table {
+        let mut indexes = recovered.indexes;
+        for (id, entry) in &recovered.table {
             let log = new_log(*id, entry, &shard);
             *log.index.write() = indexes.remove(id).unwrap_or_default();
             logs.insert(*id, log);
         }
-        if let Some(failing) = &parts.files.failing {
-            failing.claimed(shard.id, Arc::clone(&opened.claim));
+        if let Some(failures) = &deps.files.failures {
+            failures.set_claim(shard.id, Arc::clone(&recovered.claim));
         }
-        parts.registry.remove_shard(shard.id);
-        parts.registry.insert(logs.values().cloned());
+        deps.registry.remove_shard(shard.id);
+        deps.registry.insert(logs.values().cloned());
         Self {
-            garbage: Arc::new(Garbage::new(Arc::clone(&opened.current.file))),
-            parts,
+            reclaim: Arc::new(ReclaimState::new(Arc::clone(&recovered.current.file))),
+            deps,
             shard,
-            claim: opened.claim,
-            table: opened.table,
+            claim: recovered.claim,
+            table: recovered.table,
             logs,
-            current: opened.current,
-            refs: opened.refs,
+            current: recovered.current,
+            refs: recovered.refs,
             failed: BTreeMap::new(),
-            must_leave: false,
-            unsure: opened.unsure,
+            must_roll: false,
+            footerless: recovered.footerless,
             dirty: BTreeSet::new(),
             dirty_bytes: 0,
         }
     }
 
-    /// Creates the rewriter, which reclaims the shard's disk space until [`Garbage::ended`].
+    /// Creates the rewriter, which reclaims the shard's disk space until [`ReclaimState::ended`].
     pub(crate) fn rewriter(&self) -> Rewriter {
         Rewriter {
-            env: self.parts.env.clone(),
-            config: self.parts.config.clone(),
-            files: Arc::clone(&self.parts.files),
-            registry: Arc::clone(&self.parts.registry),
+            env: self.deps.env.clone(),
+            config: self.deps.config.clone(),
+            files: Arc::clone(&self.deps.files),
+            registry: Arc::clone(&self.deps.registry),
             shard: Arc::clone(&self.shard),
             claim: Arc::clone(&self.claim),
-            garbage: Arc::clone(&self.garbage),
-            keeper: self.parts.keeper.clone(),
+            reclaim: Arc::clone(&self.reclaim),
+            housekeeping: self.deps.housekeeping.clone(),
         }
     }
 
@@ -135,46 +135,46 @@ impl Writer {
     pub(crate) async fn run(mut self, dead: Vec<FileId>) {
         self.remove_files(dead).await;
         loop {
-            let config = &self.parts.config;
+            let config = &self.deps.config;
             let (groups, bytes) = (config.round_groups, config.round_bytes);
-            let mut taken = self.shard.queue.take(groups, bytes).await;
-            if taken.is_empty() {
+            let mut commands = self.shard.queue.take(groups, bytes).await;
+            if commands.is_empty() {
                 return;
             }
-            let alone = taken.pop_if(|queued| queued.command.comes_alone());
+            let alone = commands.pop_if(|queued| queued.command.runs_alone());
             match alone.map(|queued| queued.command) {
-                None => self.round(taken).await,
+                None => self.group_commit(commands).await,
                 Some(Command::Close(reply)) => {
                     self.close(reply).await;
                     return;
                 }
                 Some(Command::Roll(reply)) => self.roll_if_used(reply).await,
-                Some(Command::Keep(id, reply)) => self.keep_file(id, reply),
-                Some(Command::Join(joined, reply)) => self.joined(joined, reply).await,
-                Some(other) => other.refuse(StoreError::NotFound),
+                Some(Command::Retain(id, reply)) => self.retain_file(id, reply),
+                Some(Command::ApplyMerge(merged, reply)) => self.apply_merge(merged, reply).await,
+                Some(other) => other.reject(StoreError::NotFound),
             }
         }
     }
 
-    async fn round(&mut self, taken: Vec<Queued>) {
-        if self.must_leave
+    async fn group_commit(&mut self, commands: Vec<Queued>) {
+        if self.must_roll
             && let Err(error) = self.roll().await
         {
-            let error = self.leave_failed(&error);
-            for queued in taken {
-                queued.command.refuse(error.clone());
+            let error = self.roll_failed(&error);
+            for queued in commands {
+                queued.command.reject(error.clone());
             }
             return;
         }
-        let last = taken.last().map_or(0, |queued| queued.number);
-        let full = self.no_room_for(&taken).await;
-        let mut plan = Plan::of(taken.len());
-        for queued in taken {
+        let last = commands.last().map_or(0, |queued| queued.number);
+        let full = self.reserve_error(&commands).await;
+        let mut plan = Plan::of(commands.len());
+        for queued in commands {
             if let Some(error) = full.as_ref().filter(|_| queued.command.append_bytes() > 0) {
-                queued.command.refuse(error.clone());
+                queued.command.reject(error.clone());
                 continue;
             }
-            let max = self.parts.config.max_append;
+            let max = self.deps.config.max_append;
             let failed = |log| self.failed.get(&log).copied().unwrap_or(0);
             plan.add(&self.table, queued, max, failed);
         }
@@ -182,8 +182,8 @@ impl Writer {
         if !plan.pending.is_empty() {
             self.commit(plan).await;
         }
-        if self.current.position >= self.parts.config.segment_bytes
-            && !self.must_leave
+        if self.current.position >= self.deps.config.segment_bytes
+            && !self.must_roll
             && self.shard.check().is_ok()
             && let Err(error) = self.roll().await
         {
@@ -201,12 +201,12 @@ impl Writer {
         let mut encoded = None;
         if !plan.is_empty() {
             let current = &self.current;
-            let round = plan.encode(current.id.seed(), current.position, current.first_lsn);
-            if let Err(failure) = self.write(&round).await {
-                self.failed_round(plan, failure).await;
+            let commit = plan.encode(current.id.seed(), current.position, current.first_lsn);
+            if let Err(failure) = self.write(&commit).await {
+                self.fail_commit(plan, failure).await;
                 return;
             }
-            encoded = Some(round);
+            encoded = Some(commit);
         }
         if let Err(error) = self.check_claim().await {
             self.lost_claim(plan.pending, &error, encoded.is_some());
@@ -215,44 +215,46 @@ impl Writer {
         self.publish(plan, encoded).await;
     }
 
-    async fn write(&mut self, round: &Encoded) -> Result<(), Failure> {
-        self.reserve(round.len).await.map_err(Failure::Nothing)?;
+    async fn write(&mut self, commit: &Encoded) -> Result<(), Failure> {
+        self.preallocate(commit.len)
+            .await
+            .map_err(Failure::NotWritten)?;
         let file = &self.current.file;
-        let written = file.write_at(self.current.position, &round.parts).await;
-        written.map_err(Failure::Unsure)?;
-        let counters = &self.parts.config.counters;
+        let written = file.write_at(self.current.position, &commit.parts).await;
+        written.map_err(Failure::InDoubt)?;
+        let counters = &self.deps.config.counters;
         counters.rounds.fetch_add(1, Ordering::Relaxed);
-        counters.bytes.fetch_add(round.len, Ordering::Relaxed);
-        match self.parts.config.flush {
+        counters.bytes.fetch_add(commit.len, Ordering::Relaxed);
+        match self.deps.config.flush {
             FlushPolicy::Fsync => {
                 counters.syncs.fetch_add(1, Ordering::Relaxed);
-                file.sync_data().await.map_err(Failure::Unsure)
+                file.sync_data().await.map_err(Failure::InDoubt)
             }
             FlushPolicy::Os => Ok(()),
         }
     }
 
-    async fn failed_round(&mut self, plan: Plan, failure: Failure) {
+    async fn fail_commit(&mut self, plan: Plan, failure: Failure) {
         // INV-P3: the commands already queued for these logs must fail too.
         let number = self.shard.queue.last_number();
         for log in plan.staged.logs() {
             self.failed.insert(*log, number);
         }
         let error = match failure {
-            Failure::Nothing(error) => error,
-            Failure::Unsure(cause) => {
+            Failure::NotWritten(error) => error,
+            Failure::InDoubt(cause) => {
                 let path = path(self.current.id);
                 tracing::error!(
                     %path,
                     %cause,
                     "group commit failed; no more writes will go to this journal file"
                 );
-                self.must_leave = true;
-                self.parts.files.distrust(self.current.id);
+                self.must_roll = true;
+                self.deps.files.clear_marks(self.current.id);
                 let known = (self.current.id, self.current.position);
-                self.parts.known.lock().extend([known]);
+                self.deps.committed_lens.lock().extend([known]);
                 if let Err(error) = self.roll().await {
-                    self.leave_failed(&error);
+                    self.roll_failed(&error);
                 }
                 StoreError::Uncertain { fenced: false }
             }
@@ -264,7 +266,7 @@ impl Writer {
 
     /// Handles a failed roll away from an unusable file. A full disk may be temporary; any other
     /// error takes the shard offline.
-    fn leave_failed(&self, error: &VolumeError) -> StoreError {
+    fn roll_failed(&self, error: &VolumeError) -> StoreError {
         let error = super::volume_error(error);
         if matches!(error, StoreError::Full { .. }) {
             return error;
@@ -289,7 +291,7 @@ impl Writer {
             match self.claim.check().await {
                 Err(OwnedError::NotApplied(error)) if tries < CHECK_TRIES => {
                     tracing::warn!(%error, "failed to read the shard's owner; retrying");
-                    self.parts.env.clock.sleep(CHECK_PAUSE).await;
+                    self.deps.env.clock.sleep(CHECK_PAUSE).await;
                     tries += 1;
                 }
                 outcome => return outcome,
@@ -325,11 +327,11 @@ impl Writer {
         let changes = plan.staged.into_changes();
         for (id, change) in &changes {
             let replaced = match (self.table.get(id), change) {
-                (Some(before), Some(after)) => before.birth != after.birth,
+                (Some(before), Some(after)) => before.create_lsn != after.create_lsn,
                 (before, _) => before.is_some(),
             };
             if replaced {
-                dead.extend(self.forget(*id));
+                dead.extend(self.remove_log(*id));
                 freed = true;
             }
             if let Some(entry) = change
@@ -337,14 +339,14 @@ impl Writer {
             {
                 let log = new_log(*id, entry, &self.shard);
                 self.logs.insert(*id, Arc::clone(&log));
-                self.parts.registry.insert([log]);
+                self.deps.registry.insert([log]);
             }
         }
         if let Some(encoded) = encoded {
-            self.index_round(&encoded, &changes);
+            self.index_commit(&encoded, &changes);
             self.current.position += encoded.len;
             let written = self.current.written();
-            self.garbage.written.store(written, Ordering::Relaxed);
+            self.reclaim.written.store(written, Ordering::Relaxed);
             self.current.anchor = encoded.anchor;
             self.dirty_bytes += encoded.len;
         }
@@ -367,25 +369,25 @@ impl Writer {
         // In reverse order, so that a caller who awaits several commits in order wakes only once.
         for pending in plan.pending.into_iter().rev() {
             match pending {
-                Pending::Done(reply) => answer(reply, Ok(())),
-                Pending::Acquired(log, reply) => answer(reply, self.state(log)),
+                Pending::Done(reply) => respond(reply, Ok(())),
+                Pending::Acquired(log, reply) => respond(reply, self.state(log)),
             }
         }
         if freed {
-            self.garbage.more.notify_one();
+            self.reclaim.wake.notify_one();
         }
         self.remove_files(dead).await;
-        if self.dirty_bytes >= CHECKPOINT_BYTES.min(self.parts.config.segment_bytes / 4) {
+        if self.dirty_bytes >= CHECKPOINT_BYTES.min(self.deps.config.segment_bytes / 4) {
             self.checkpoint();
         }
     }
 
     /// Requests an index checkpoint of the changed logs, unless the housekeeping queue is full.
     fn checkpoint(&mut self) {
-        let Ok(permit) = self.parts.keeper.try_reserve() else {
+        let Ok(permit) = self.deps.housekeeping.try_reserve() else {
             return;
         };
-        let all = self.parts.all.load(Ordering::SeqCst);
+        let all = self.deps.needs_full.load(Ordering::SeqCst);
         if all {
             self.dirty.extend(self.table.keys());
         }
@@ -416,19 +418,19 @@ impl Writer {
     }
 
     /// Removes a deleted log. Returns the files that are no longer referenced.
-    fn forget(&mut self, id: LogId) -> Vec<FileId> {
+    fn remove_log(&mut self, id: LogId) -> Vec<FileId> {
         self.table.remove(&id);
         let Some(log) = self.logs.remove(&id) else {
             return Vec::new();
         };
-        self.parts.registry.remove(id, self.shard.id);
+        self.deps.registry.remove(id, self.shard.id);
         let sealed = log.index.read().sealed.iter().map(|s| s.file).collect();
         unreferenced(&mut self.refs, sealed)
     }
 
-    fn index_round(&self, round: &Encoded, changes: &BTreeMap<LogId, Option<Entry>>) {
+    fn index_commit(&self, commit: &Encoded, changes: &BTreeMap<LogId, Option<Entry>>) {
         let current = &self.current;
-        for run in round.appends.chunk_by(|a, b| a.0.log == b.0.log) {
+        for run in commit.appends.chunk_by(|a, b| a.0.log == b.0.log) {
             let Some((first, _)) = run.first() else {
                 continue;
             };
@@ -439,31 +441,33 @@ impl Writer {
             };
             let mut index = log.index.write();
             for (frame, position) in run {
-                if current.first_lsn.saturating_add(*position) > entry.birth {
+                if current.first_lsn.saturating_add(*position) > entry.create_lsn {
                     index.add(current.id, frame, *position);
                 }
             }
         }
-        let now = self.parts.env.clock.monotonic();
-        self.parts.files.written(current.id, &round.appends, now);
+        let now = self.deps.env.clock.monotonic();
+        self.deps
+            .files
+            .mark_written(current.id, &commit.appends, now);
     }
 
     pub(super) async fn remove_files(&mut self, files: Vec<FileId>) {
-        let unsynced = self.parts.config.flush == FlushPolicy::Os;
+        let unsynced = self.deps.config.flush == FlushPolicy::Os;
         for file in files {
             let before = file.seq.checked_sub(1).map(|seq| FileId { seq, ..file });
-            if before.is_some_and(|before| self.unsure.contains(&before)) {
+            if before.is_some_and(|before| self.footerless.contains(&before)) {
                 // This header records the previous file's length. The next owner deletes both.
                 continue;
             }
             // INV-S5: the change that made the file obsolete must be durable before the deletion.
-            let behind = unsynced.then(|| Arc::clone(&self.current.file));
-            self.keep(Job::Remove(file, behind)).await;
+            let sync_first = unsynced.then(|| Arc::clone(&self.current.file));
+            self.send_job(Job::Remove(file, sync_first)).await;
         }
     }
 
-    pub(super) async fn keep(&self, job: Job) {
-        if self.parts.keeper.send(job).await.is_err() {
+    pub(super) async fn send_job(&self, job: Job) {
+        if self.deps.housekeeping.send(job).await.is_err() {
             tracing::debug!("cleanup task has stopped; the shard's next owner will clean up");
         }
     }
@@ -476,7 +480,7 @@ fn new_log(id: LogId, entry: &Entry, shard: &Arc<Shard>) -> Arc<Log> {
         shard: Arc::clone(shard),
         bounds: watch::Sender::new(entry.bounds),
         index: RwLock::default(),
-        damaged: entry.damaged.clone(),
+        corruption: entry.corruption.clone(),
     })
 }
 

@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
-use super::keys::{self, Meta};
-use super::state::Floor;
-use crate::backends::guard::dropped;
+use super::keys::{self, BatchMeta};
+use super::state::BatchLookup;
+use crate::backends::guard::try_drop;
 use crate::store::StoreError;
 
 /// The size of a sled segment. It is part of the format: if a power cut has emptied a database's
 /// configuration file, sled uses the size that the caller passes.
 const SEGMENT_BYTES: usize = 16 << 20;
 /// Interval of sled's background flush, which also reclaims segments.
-const UPKEEP_MS: u64 = 200;
+const FLUSH_INTERVAL_MS: u64 = 200;
 
 /// Inserts and removals that are applied to the tree atomically.
 #[derive(Debug, Default)]
@@ -48,11 +48,11 @@ impl Changes {
 
 /// Why a database failed to open.
 #[derive(Debug)]
-pub(super) enum Unopened {
+pub(super) enum OpenError {
     /// Another process still holds its lock.
     Busy,
     /// Any other failure; not retried.
-    Refused(StoreError),
+    Failed(StoreError),
 }
 
 /// An open database.
@@ -76,12 +76,12 @@ impl fmt::Debug for Db {
 
 impl Db {
     /// Opens the database in `dir`, creating it if necessary.
-    pub(super) fn open(dir: PathBuf, path: String, cache_bytes: u64) -> Result<Self, Unopened> {
+    pub(super) fn open(dir: PathBuf, path: String, cache_bytes: u64) -> Result<Self, OpenError> {
         let config = sled::Config::new()
             .path(dir)
             .segment_size(SEGMENT_BYTES)
             .cache_capacity(cache_bytes)
-            .flush_every_ms(Some(UPKEEP_MS));
+            .flush_every_ms(Some(FLUSH_INTERVAL_MS));
         let opened = catch_unwind(AssertUnwindSafe(|| config.open()));
         match opened {
             Ok(Ok(db)) => Ok(Self {
@@ -89,13 +89,13 @@ impl Db {
                 path,
                 broken: AtomicBool::new(false),
             }),
-            Ok(Err(sled::Error::Io(error))) if is_busy(&error) => Err(Unopened::Busy),
-            Ok(Err(error)) => Err(Unopened::Refused(refusal(&path, &error))),
-            Err(_) => Err(Unopened::Refused(panicked(&path))),
+            Ok(Err(sled::Error::Io(error))) if is_busy(&error) => Err(OpenError::Busy),
+            Ok(Err(error)) => Err(OpenError::Failed(store_error(&path, &error))),
+            Err(_) => Err(OpenError::Failed(panicked(&path))),
         }
     }
 
-    fn guarded<T>(
+    fn catching_panics<T>(
         &self,
         call: impl FnOnce(&sled::Db) -> Result<T, sled::Error>,
     ) -> Result<T, StoreError> {
@@ -104,7 +104,7 @@ impl Db {
         };
         match catch_unwind(AssertUnwindSafe(|| call(db))) {
             Ok(Ok(value)) => Ok(value),
-            Ok(Err(error)) => Err(refusal(&self.path, &error)),
+            Ok(Err(error)) => Err(store_error(&self.path, &error)),
             Err(_) => {
                 self.broken.store(true, Ordering::SeqCst);
                 Err(panicked(&self.path))
@@ -118,46 +118,46 @@ impl Db {
 
     /// Applies `changes`. They are visible immediately, but not yet durable.
     pub(super) fn apply(&self, changes: Changes) -> Result<(), StoreError> {
-        self.guarded(|db| db.apply_batch(changes.batch))
+        self.catching_panics(|db| db.apply_batch(changes.batch))
     }
 
     /// Writes the applied changes to the operating system; does not make them durable.
     pub(super) fn flush(&self) -> Result<(), StoreError> {
-        self.guarded(|db| db.flush().map(drop))
+        self.catching_panics(|db| db.flush().map(drop))
     }
 
     /// The value of a key.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let value = self.guarded(|db| db.get(key))?;
+        let value = self.catching_panics(|db| db.get(key))?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     /// Calls `take` on each entry of `range`, in key order, until it returns `false`.
-    pub(super) fn each(
+    pub(super) fn scan(
         &self,
         range: impl RangeBounds<Vec<u8>>,
-        mut take: impl FnMut(&[u8], &[u8]) -> Result<bool, StoreError>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool, StoreError>,
     ) -> Result<(), StoreError> {
-        let mut refused = Ok(());
-        self.guarded(|db| {
+        let mut visit_result = Ok(());
+        self.catching_panics(|db| {
             for entry in db.range::<Vec<u8>, _>(range) {
                 let (key, value) = entry?;
-                match take(&key, &value) {
+                match visit(&key, &value) {
                     Ok(true) => {}
                     Ok(false) => break,
                     Err(error) => {
-                        refused = Err(error);
+                        visit_result = Err(error);
                         break;
                     }
                 }
             }
             Ok(())
         })?;
-        refused
+        visit_result
     }
 
     /// Builds a corruption error with this database's path.
-    pub(super) fn damaged(&self, why: String) -> StoreError {
+    pub(super) fn corruption(&self, why: String) -> StoreError {
         StoreError::Corrupt {
             path: self.path.clone(),
             why,
@@ -165,25 +165,26 @@ impl Db {
     }
 }
 
-impl Floor for Db {
-    fn floor(&self, birth: u64, offset: i64) -> Result<Option<(i64, Meta)>, StoreError> {
+impl BatchLookup for Db {
+    fn floor(&self, birth: u64, offset: i64) -> Result<Option<(i64, BatchMeta)>, StoreError> {
         let range = keys::batch_prefix(birth)..=keys::batch_key(birth, offset);
-        let found = self.guarded(|db| db.range::<Vec<u8>, _>(range).next_back().transpose())?;
+        let found =
+            self.catching_panics(|db| db.range::<Vec<u8>, _>(range).next_back().transpose())?;
         let Some((key, value)) = found else {
             return Ok(None);
         };
-        match (keys::batch_of(&key), Meta::decode(&key, &value)) {
+        match (keys::parse_batch_key(&key), BatchMeta::decode(&key, &value)) {
             (Some((_, base)), Some(meta)) => Ok(Some((base, meta))),
-            _ => Err(self.damaged(format!("corrupt batch entry at or before offset {offset}"))),
+            _ => Err(self.corruption(format!("corrupt batch entry at or before offset {offset}"))),
         }
     }
 
     fn bytes(&self, birth: u64, from: i64, upto: i64) -> Result<u64, StoreError> {
         let mut sum = 0_u64;
         let range = keys::batch_key(birth, from)..keys::batch_key(birth, upto);
-        self.each(range, |key, value| {
-            let meta = Meta::decode(key, value);
-            let meta = meta.ok_or_else(|| self.damaged("corrupt batch entry".to_owned()))?;
+        self.scan(range, |key, value| {
+            let meta = BatchMeta::decode(key, value);
+            let meta = meta.ok_or_else(|| self.corruption("corrupt batch entry".to_owned()))?;
             sum = sum.saturating_add(u64::from(meta.len));
             Ok(true)
         })?;
@@ -201,7 +202,7 @@ impl Drop for Db {
                 "leaving the database open because sled panicked"
             );
             std::mem::forget(db);
-        } else if !dropped(db) {
+        } else if !try_drop(db) {
             tracing::warn!(
                 path = self.path,
                 "failed to write the database while closing it"
@@ -217,7 +218,7 @@ fn panicked(path: &str) -> StoreError {
     }
 }
 
-fn refusal(path: &str, error: &sled::Error) -> StoreError {
+fn store_error(path: &str, error: &sled::Error) -> StoreError {
     let text = format!("{path}: {error}");
     match error {
         sled::Error::Io(error) if error.kind() == std::io::ErrorKind::StorageFull => {

@@ -19,16 +19,16 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 
-use super::state::Entry;
+use super::state::LogEntry;
 use crate::ids::{LeaderEpoch, LogId};
 use crate::store::Bounds;
 
 /// Maximum size of a written chunk; readers must accept up to 64 KiB. Regardless of its cache size,
 /// sled keeps a few leaves of up to 17 values in each of 256 cache shards, so small values bound
 /// its memory use.
-pub(super) const PIECE_BYTES: usize = 4 << 10;
+pub(super) const CHUNK_BYTES: usize = 4 << 10;
 /// The key of the last group commit's number.
-pub(super) const ROUND_KEY: &[u8] = b"r";
+pub(super) const LAST_COMMIT_KEY: &[u8] = b"r";
 /// Key prefix of logs.
 pub(super) const LOGS: u8 = b'c';
 /// Key prefix of batch entries.
@@ -38,7 +38,7 @@ pub(super) const DELETED: u8 = b'x';
 
 /// A batch's metadata: the value of its `b` entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Meta {
+pub(super) struct BatchMeta {
     /// Last offset.
     pub(super) last: i64,
     /// Time of the append, ms.
@@ -48,15 +48,15 @@ pub(super) struct Meta {
     /// Size in bytes.
     pub(super) len: u32,
     /// Total size of all earlier batches since the log's creation, ignoring compaction.
-    pub(super) before: u64,
+    pub(super) bytes_before: u64,
     /// CRC-32C of the bytes.
     pub(super) crc: u32,
 }
 
-impl Meta {
+impl BatchMeta {
     /// Upper bound on the number of the batch's chunks.
-    pub(super) fn pieces(&self) -> u32 {
-        pieces(self.len)
+    pub(super) fn chunk_count(&self) -> u32 {
+        chunk_count(self.len)
     }
 
     /// Encodes the value to store under `key`.
@@ -66,20 +66,20 @@ impl Meta {
         out.put_i64(self.append_ms);
         out.put_i64(self.max_timestamp);
         out.put_u32(self.len);
-        out.put_u64(self.before);
+        out.put_u64(self.bytes_before);
         out.put_u32(self.crc);
-        sealed(key, out)
+        with_checksum(key, out)
     }
 
     /// Decodes the value of `key`; `None` if it is corrupt.
     pub(super) fn decode(key: &[u8], value: &[u8]) -> Option<Self> {
-        let mut body = opened(key, value)?;
+        let mut body = strip_checksum(key, value)?;
         let meta = Self {
             last: body.try_get_i64().ok()?,
             append_ms: body.try_get_i64().ok()?,
             max_timestamp: body.try_get_i64().ok()?,
             len: body.try_get_u32().ok()?,
-            before: body.try_get_u64().ok()?,
+            bytes_before: body.try_get_u64().ok()?,
             crc: body.try_get_u32().ok()?,
         };
         body.is_empty().then_some(meta)
@@ -87,9 +87,9 @@ impl Meta {
 }
 
 /// Upper bound on the number of chunks of a batch of `len` bytes.
-pub(super) fn pieces(len: u32) -> u32 {
-    let pieces = (len as usize).div_ceil(PIECE_BYTES);
-    u32::try_from(pieces).unwrap_or(u32::MAX)
+pub(super) fn chunk_count(len: u32) -> u32 {
+    let count = (len as usize).div_ceil(CHUNK_BYTES);
+    u32::try_from(count).unwrap_or(u32::MAX)
 }
 
 /// The key of a log.
@@ -101,7 +101,7 @@ pub(super) fn log_key(log: LogId) -> Vec<u8> {
 }
 
 /// Parses a log's key.
-pub(super) fn log_of(key: &[u8]) -> Option<LogId> {
+pub(super) fn parse_log_key(key: &[u8]) -> Option<LogId> {
     let (topic, mut rest) = key.strip_prefix(&[LOGS])?.split_first_chunk::<16>()?;
     let partition = rest.try_get_u32().ok()?;
     let topic = uuid::Uuid::from_bytes(*topic);
@@ -109,7 +109,7 @@ pub(super) fn log_of(key: &[u8]) -> Option<LogId> {
 }
 
 /// The value of a log's key.
-pub(super) fn encode_log(key: &[u8], entry: &Entry) -> Vec<u8> {
+pub(super) fn encode_log(key: &[u8], entry: &LogEntry) -> Vec<u8> {
     let mut out = Vec::with_capacity(64 + entry.name.len());
     out.put_u64(entry.birth);
     out.put_i64(entry.bounds.start);
@@ -118,32 +118,32 @@ pub(super) fn encode_log(key: &[u8], entry: &Entry) -> Vec<u8> {
         out.put_u8(u8::from(epoch.is_some()));
         out.put_u32(epoch.map_or(0, |epoch| epoch.0));
     }
-    out.put_u64(entry.before);
-    out.put_u64(entry.total);
+    out.put_u64(entry.bytes_before_start);
+    out.put_u64(entry.bytes_appended);
     out.put_slice(entry.name.as_bytes());
-    sealed(key, out)
+    with_checksum(key, out)
 }
 
 /// Decodes the value of a log's key; `None` if it is corrupt.
-pub(super) fn decode_log(key: &[u8], value: &[u8]) -> Option<Entry> {
-    let mut body = opened(key, value)?;
+pub(super) fn decode_log(key: &[u8], value: &[u8]) -> Option<LogEntry> {
+    let mut body = strip_checksum(key, value)?;
     let birth = body.try_get_u64().ok()?;
     let start = body.try_get_i64().ok()?;
     let end = body.try_get_i64().ok()?;
     let mut epoch = || {
-        let held = body.try_get_u8().ok()?;
+        let is_set = body.try_get_u8().ok()?;
         let epoch = LeaderEpoch(body.try_get_u32().ok()?);
-        Some((held == 1).then_some(epoch))
+        Some((is_set == 1).then_some(epoch))
     };
-    let (held, last) = (epoch()?, epoch()?);
-    Some(Entry {
+    let (current, last) = (epoch()?, epoch()?);
+    Some(LogEntry {
         birth,
         bounds: Bounds { start, end },
-        epoch: held,
+        epoch: current,
         last_epoch: last,
-        before: body.try_get_u64().ok()?,
-        total: body.try_get_u64().ok()?,
-        gone: 0,
+        bytes_before_start: body.try_get_u64().ok()?,
+        bytes_appended: body.try_get_u64().ok()?,
+        bytes_compacted: 0,
         name: Arc::from(std::str::from_utf8(body).ok()?),
     })
 }
@@ -163,18 +163,18 @@ pub(super) fn batch_key(birth: u64, base: i64) -> Vec<u8> {
 }
 
 /// Parses a batch's key into its log's birth and its base offset.
-pub(super) fn batch_of(key: &[u8]) -> Option<(u64, i64)> {
+pub(super) fn parse_batch_key(key: &[u8]) -> Option<(u64, i64)> {
     let mut rest = key.strip_prefix(&[BATCHES])?;
-    let of = (rest.try_get_u64().ok()?, rest.try_get_i64().ok()?);
-    rest.is_empty().then_some(of)
+    let parsed = (rest.try_get_u64().ok()?, rest.try_get_i64().ok()?);
+    rest.is_empty().then_some(parsed)
 }
 
 /// The key of a chunk of a batch.
-pub(super) fn piece_key(birth: u64, base: i64, piece: u32) -> Vec<u8> {
+pub(super) fn chunk_key(birth: u64, base: i64, chunk: u32) -> Vec<u8> {
     let mut key = vec![b'd'];
     key.put_u64(birth);
     key.put_i64(base);
-    key.put_u32(piece);
+    key.put_u32(chunk);
     key
 }
 
@@ -186,32 +186,32 @@ pub(super) fn deleted_key(birth: u64) -> Vec<u8> {
 }
 
 /// Parses a deleted log's key into its birth.
-pub(super) fn deleted_of(key: &[u8]) -> Option<u64> {
+pub(super) fn parse_deleted_key(key: &[u8]) -> Option<u64> {
     let mut rest = key.strip_prefix(&[DELETED])?;
     let birth = rest.try_get_u64().ok()?;
     rest.is_empty().then_some(birth)
 }
 
-/// Encodes the value of [`ROUND_KEY`].
-pub(super) fn encode_round(round: u64) -> Vec<u8> {
-    sealed(ROUND_KEY, round.to_be_bytes().to_vec())
+/// Encodes the value of [`LAST_COMMIT_KEY`].
+pub(super) fn encode_commit_number(number: u64) -> Vec<u8> {
+    with_checksum(LAST_COMMIT_KEY, number.to_be_bytes().to_vec())
 }
 
-/// Decodes the value of [`ROUND_KEY`]; `None` if it is corrupt.
-pub(super) fn decode_round(value: &[u8]) -> Option<u64> {
-    let body = opened(ROUND_KEY, value)?;
+/// Decodes the value of [`LAST_COMMIT_KEY`]; `None` if it is corrupt.
+pub(super) fn decode_commit_number(value: &[u8]) -> Option<u64> {
+    let body = strip_checksum(LAST_COMMIT_KEY, value)?;
     Some(u64::from_be_bytes(body.try_into().ok()?))
 }
 
 /// Appends a checksum of the key and the value to the value.
-pub(super) fn sealed(key: &[u8], mut value: Vec<u8>) -> Vec<u8> {
+pub(super) fn with_checksum(key: &[u8], mut value: Vec<u8>) -> Vec<u8> {
     let crc = crc32c::crc32c_append(crc32c::crc32c(key), &value);
     value.put_u32(crc);
     value
 }
 
 /// Verifies and strips the value's checksum; `None` on a mismatch.
-pub(super) fn opened<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn strip_checksum<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
     let (body, crc) = value.split_last_chunk::<4>()?;
     let found = crc32c::crc32c_append(crc32c::crc32c(key), body);
     (u32::from_be_bytes(*crc) == found).then_some(body)
@@ -223,45 +223,45 @@ mod tests {
     use uuid::Uuid;
 
     #[test]
-    fn what_is_written_is_read_and_a_flipped_bit_is_not() {
+    fn entries_round_trip_and_flipped_bits_are_detected() {
         let log = LogId {
             topic: Uuid::from_u128(7),
             partition: 3,
         };
-        let entry = Entry {
+        let entry = LogEntry {
             name: Arc::from("orders"),
             birth: 9,
             bounds: Bounds { start: 4, end: 12 },
             epoch: Some(LeaderEpoch(2)),
             last_epoch: None,
-            before: 400,
-            total: 1200,
-            gone: 0,
+            bytes_before_start: 400,
+            bytes_appended: 1200,
+            bytes_compacted: 0,
         };
         let key = log_key(log);
-        assert_eq!(log_of(&key), Some(log));
+        assert_eq!(parse_log_key(&key), Some(log));
         let value = encode_log(&key, &entry);
         assert_eq!(decode_log(&key, &value).as_ref(), Some(&entry));
-        let meta = Meta {
+        let meta = BatchMeta {
             last: 5,
             append_ms: 6,
             max_timestamp: -1,
             len: 4_097,
-            before: 8,
+            bytes_before: 8,
             crc: 9,
         };
-        assert_eq!(meta.pieces(), 2);
+        assert_eq!(meta.chunk_count(), 2);
         let batch = batch_key(9, 4);
-        assert_eq!(batch_of(&batch), Some((9, 4)));
-        let sealed = meta.encode(&batch);
-        assert_eq!(Meta::decode(&batch, &sealed), Some(meta));
-        assert_eq!(Meta::decode(&batch_key(9, 5), &sealed), None);
-        assert_eq!(decode_round(&encode_round(77)), Some(77));
-        assert_eq!(deleted_of(&deleted_key(9)), Some(9));
+        assert_eq!(parse_batch_key(&batch), Some((9, 4)));
+        let encoded = meta.encode(&batch);
+        assert_eq!(BatchMeta::decode(&batch, &encoded), Some(meta));
+        assert_eq!(BatchMeta::decode(&batch_key(9, 5), &encoded), None);
+        assert_eq!(decode_commit_number(&encode_commit_number(77)), Some(77));
+        assert_eq!(parse_deleted_key(&deleted_key(9)), Some(9));
         for bit in 0..8 * value.len() {
-            let mut damaged = value.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(decode_log(&key, &damaged), None, "{bit}");
+            let mut corrupt = value.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(decode_log(&key, &corrupt), None, "{bit}");
         }
     }
 }

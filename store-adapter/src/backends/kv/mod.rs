@@ -13,15 +13,15 @@
 //! Any corruption takes the whole shard offline, with an error that names its path. See `keys.rs`
 //! and docs/kv-format.md for the layout, and `recovery.rs` for recovery.
 
+mod compaction;
 mod db;
 mod keys;
 mod offline;
 mod reader;
 mod recovery;
-mod room;
 mod rounds;
 mod shard;
-mod sift;
+mod space;
 mod state;
 mod store;
 mod sweep;
@@ -30,7 +30,7 @@ mod tests;
 mod writer;
 
 pub use offline::OfflineKv;
-pub(crate) use recovery::refuse_kv;
+pub(crate) use recovery::reject_kv_layout;
 pub(crate) use state::Replace;
 pub use store::KvStore;
 

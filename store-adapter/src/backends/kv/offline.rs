@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::db::{Db, Unopened};
+use super::db::{Db, OpenError};
 use super::reader::Reader;
-use super::recovery::{copy, ended, exists, look, refuse_journal};
-use super::rounds::{counted, reaches, refuse_newer};
+use super::recovery::{copy, exists, load_metadata, open_panicked, reject_journal_layout};
+use super::rounds::{check_no_commit_lost, read_acknowledged, reject_newer_format};
 use super::shard::{Log, Registry, Shard};
-use super::state::Entry;
+use super::state::LogEntry;
 use super::{kv_dir, sled_dir};
 use crate::backends::journal::{Finding, OfflineFile, OfflineLog, finding, volume_error};
 use crate::ids::{LogId, ShardId};
@@ -39,7 +39,7 @@ impl OfflineKv {
     ///
     /// # Errors
     /// When the directory can't be read.
-    pub async fn lies_in(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<bool, StoreError> {
+    pub async fn exists_in(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<bool, StoreError> {
         for (dir, name) in [(kv_dir(shard), "rounds"), (sled_dir(shard), "db")] {
             match exists(volume, &dir, name).await {
                 Ok(true) => return Ok(true),
@@ -48,6 +48,11 @@ impl OfflineKv {
             }
         }
         Ok(false)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn lies_in(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<bool, StoreError> {
+        Self::exists_in(volume, shard).await
     }
 
     /// Copies the shard's database to `scratch`, a private local directory, and opens the copy.
@@ -61,17 +66,17 @@ impl OfflineKv {
         scratch: &Path,
     ) -> Result<Self, StoreError> {
         let io = |error: VolumeError| volume_error(&error);
-        refuse_newer(volume, shard).await?;
-        refuse_journal(volume, shard).await?;
+        reject_newer_format(volume, shard).await?;
+        reject_journal_layout(volume, shard).await?;
         let dir = sled_dir(shard);
         let is_new = match exists(volume, &dir, "db").await {
             Err(error) if error.is_not_found() => true,
-            there => !there.map_err(io)?,
+            listed => !listed.map_err(io)?,
         };
-        let acknowledged = counted(volume, shard, is_new).await?;
+        let acknowledged = read_acknowledged(volume, shard, is_new).await?;
         if is_new {
             // A missing database is valid only if no commit was ever acknowledged.
-            reaches(shard, 0, acknowledged)?;
+            check_no_commit_lost(shard, 0, acknowledged)?;
             return Ok(Self {
                 shard,
                 db: None,
@@ -80,14 +85,14 @@ impl OfflineKv {
             });
         }
         let mut bytes = 0;
-        let room = |error: VolumeError| {
+        let copy_error = |error: VolumeError| {
             let scratch = scratch.display();
             StoreError::Offline(format!(
                 "{dir}: failed to copy the database to {scratch}: {error}"
             ))
         };
-        let copies = PosixVolume::existing(scratch).map_err(room)?;
-        copies.create_dir_all(&dir).await.map_err(room)?;
+        let copies = PosixVolume::existing(scratch).map_err(copy_error)?;
+        copies.create_dir_all(&dir).await.map_err(copy_error)?;
         for entry in volume.list(&dir).await.map_err(io)? {
             if entry.is_dir {
                 continue;
@@ -95,27 +100,27 @@ impl OfflineKv {
             let path = dir.join(&entry.name);
             let from = volume.open(&path).await.map_err(io)?;
             bytes += from.size().await.map_err(io)?;
-            let to = copies.create_new(&path).await.map_err(room)?;
-            copy(&*from, &*to).await.map_err(room)?;
+            let to = copies.create_new(&path).await.map_err(copy_error)?;
+            copy(&*from, &*to).await.map_err(copy_error)?;
         }
         let db = Db::open(scratch.join(dir.as_str()), dir.to_string(), CACHE_BYTES);
         let db = db.map_err(|error| match error {
-            Unopened::Refused(error) => error,
-            Unopened::Busy => ended(shard),
+            OpenError::Failed(error) => error,
+            OpenError::Busy => open_panicked(shard),
         })?;
-        let found = look(&db)?;
-        reaches(shard, found.round, acknowledged)?;
+        let found = load_metadata(&db)?;
+        check_no_commit_lost(shard, found.last_commit, acknowledged)?;
         let closed = Arc::new(Shard::new(shard, 0));
         let logs = found.table.iter();
         let logs: BTreeMap<_, _> = logs
-            .map(|(id, entry)| (*id, log(*id, entry, &closed)))
+            .map(|(id, entry)| (*id, offline_log(*id, entry, &closed)))
             .collect();
-        let needed = logs.values().map(|(_, found)| found.bytes).sum();
+        let live_bytes = logs.values().map(|(_, found)| found.bytes).sum();
         let file = OfflineFile {
             path: dir.to_string(),
             bytes,
             footer: false,
-            needed,
+            needed: live_bytes,
             logs: logs.len(),
             torn_bytes: 0,
             damaged: false,
@@ -154,7 +159,7 @@ impl OfflineKv {
             return Ok(Vec::new());
         }
         let (mut taken, mut bytes) = (Vec::new(), 0_usize);
-        reader.each(db, from, |base, meta| {
+        reader.scan(db, from, |base, meta| {
             bytes = bytes.saturating_add(meta.len as usize);
             let full = bytes > READ_BYTES && !taken.is_empty();
             if full || base >= log.bounds.end {
@@ -191,7 +196,7 @@ impl OfflineKv {
     }
 }
 
-fn log(id: LogId, entry: &Entry, shard: &Arc<Shard>) -> (Reader, OfflineLog) {
+fn offline_log(id: LogId, entry: &LogEntry, shard: &Arc<Shard>) -> (Reader, OfflineLog) {
     let log = Log::new(id, entry, shard);
     let found = OfflineLog {
         id,

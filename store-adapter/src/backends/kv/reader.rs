@@ -6,15 +6,15 @@ use bytes::BytesMut;
 use tokio::sync::{mpsc, oneshot};
 
 use super::db::Db;
-use super::keys::{self, Meta, PIECE_BYTES};
+use super::keys::{self, BatchMeta, CHUNK_BYTES};
 use super::shard::{Log, Registry};
-use super::state::Floor;
+use super::state::BatchLookup;
 use crate::store::{Bounds, Piece, StoreError, StoredBatch};
 
 /// Capacity of a reader task's job queue.
 pub(super) const JOBS_MAX: usize = 1024;
 /// Size up to which consecutive batches are merged into one [`Piece`].
-const STRETCH_BYTES: u64 = 64 << 10;
+const PIECE_MERGE_BYTES: u64 = 64 << 10;
 
 /// A blocking read for a reader task to run.
 pub(super) type Job = Box<dyn FnOnce() + Send>;
@@ -27,7 +27,7 @@ pub(super) async fn run(mut jobs: mpsc::Receiver<Job>) {
 }
 
 /// Runs `read` on a reader task and returns its result.
-pub(super) async fn ask<T: Send + 'static>(
+pub(super) async fn call<T: Send + 'static>(
     reader: &mpsc::Sender<Job>,
     read: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
@@ -36,14 +36,14 @@ pub(super) async fn ask<T: Send + 'static>(
         // The caller may have been cancelled.
         drop(reply.send(read()));
     });
-    let ended = || StoreError::Offline("the store is closed".to_owned());
-    reader.send(job).await.map_err(|_| ended())?;
-    outcome.await.map_err(|_| ended())?
+    let closed = || StoreError::Offline("the store is closed".to_owned());
+    reader.send(job).await.map_err(|_| closed())?;
+    outcome.await.map_err(|_| closed())?
 }
 
 /// The parameters of a read.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Range {
+pub(super) struct ReadRequest {
     /// First offset.
     pub(super) from: i64,
     /// The size limit, in bytes.
@@ -51,7 +51,7 @@ pub(super) struct Range {
     /// The end offset, exclusive.
     pub(super) upto: i64,
     /// Whether `max_bytes` also applies to the first batch.
-    pub(super) within: bool,
+    pub(super) is_strict_limit: bool,
 }
 
 /// Reads one log. Corruption takes the shard offline.
@@ -65,18 +65,18 @@ pub(super) struct Reader {
 
 impl Reader {
     /// See [`crate::store::LogStore::read`].
-    pub(super) fn read(&self, range: Range) -> Result<Vec<StoredBatch>, StoreError> {
+    pub(super) fn read(&self, range: ReadRequest) -> Result<Vec<StoredBatch>, StoreError> {
         let bounds = self.log.bounds_for(range.from)?;
         let upto = range.upto.min(bounds.end);
         if range.from >= upto {
             return Ok(Vec::new());
         }
-        self.steady(range.from, |db| {
+        self.retry_during_compaction(range.from, |db| {
             let mut taken = Vec::new();
             let mut bytes = 0_usize;
-            self.each(db, range.from, |base, meta| {
+            self.scan(db, range.from, |base, meta| {
                 bytes = bytes.saturating_add(meta.len as usize);
-                let full = bytes > range.max_bytes && (range.within || !taken.is_empty());
+                let full = bytes > range.max_bytes && (range.is_strict_limit || !taken.is_empty());
                 if base >= upto || full {
                     return Ok(false);
                 }
@@ -117,9 +117,9 @@ impl Reader {
         if from >= end {
             return self.log.shard.check().map(|()| None);
         }
-        self.steady(start, |db| {
+        self.retry_during_compaction(start, |db| {
             let mut first = None;
-            self.each(db, from, |base, meta| {
+            self.scan(db, from, |base, meta| {
                 if base < end && meta.max_timestamp >= timestamp_ms {
                     first = Some((base, *meta));
                 }
@@ -138,10 +138,10 @@ impl Reader {
         if from >= bounds.end {
             return Ok(Vec::new());
         }
-        self.steady(from, |db| {
+        self.retry_during_compaction(from, |db| {
             let mut pieces: Vec<Piece> = Vec::new();
             let mut bytes = 0;
-            self.each(db, from, |base, meta| {
+            self.scan(db, from, |base, meta| {
                 if base >= bounds.end {
                     return Ok(false);
                 }
@@ -151,7 +151,10 @@ impl Reader {
                     meta.append_ms
                 };
                 let len = u64::from(meta.len);
-                match pieces.last_mut().filter(|last| last.bytes < STRETCH_BYTES) {
+                match pieces
+                    .last_mut()
+                    .filter(|last| last.bytes < PIECE_MERGE_BYTES)
+                {
                     Some(last) => {
                         last.last = meta.last;
                         last.bytes += len;
@@ -174,81 +177,86 @@ impl Reader {
 
     /// Runs `work`, and retries if it reports corruption while compaction was replacing batches: it
     /// may have seen a mix of old and new keys.
-    pub(super) fn steady<T>(
+    pub(super) fn retry_during_compaction<T>(
         &self,
         from: i64,
         work: impl Fn(&Db) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         loop {
-            let before = self.log.replaced();
+            let before = self.log.compaction_seq();
             let db = self.log.shard.db()?;
             let done = work(&db);
-            let moved = before % 2 == 1 || self.log.replaced() != before;
-            if !(moved && matches!(done, Err(StoreError::Corrupt { .. }))) {
-                return self.settle(from, done);
+            let raced = before % 2 == 1 || self.log.compaction_seq() != before;
+            if !(raced && matches!(done, Err(StoreError::Corrupt { .. }))) {
+                return self.classify_failure(from, done);
             }
             std::thread::yield_now();
         }
     }
 
-    /// Calls `take` on each batch entry, from the one containing `from`, until it returns `false`.
+    /// Calls `visit` on each batch entry, from the one containing `from`, until it returns `false`.
     /// The offset passed is the first that the entry covers, including any compaction gap.
-    pub(super) fn each(
+    pub(super) fn scan(
         &self,
         db: &Db,
         from: i64,
-        mut take: impl FnMut(i64, &Meta) -> Result<bool, StoreError>,
+        mut visit: impl FnMut(i64, &BatchMeta) -> Result<bool, StoreError>,
     ) -> Result<(), StoreError> {
         let birth = self.log.birth;
-        let missing = |at| db.damaged(format!("log {}: no batch at offset {at}", self.log.id));
+        let missing = |at| db.corruption(format!("log {}: no batch at offset {at}", self.log.id));
         let floor = db.floor(birth, from)?;
         let (base, meta) = floor
             .filter(|(_, meta)| meta.last >= from)
             .ok_or_else(|| missing(from))?;
-        if !take(base, &meta)? {
+        if !visit(base, &meta)? {
             return Ok(());
         }
         let mut next = meta.last.saturating_add(1);
         let range = keys::batch_key(birth, next)..keys::batch_prefix(birth.saturating_add(1));
-        db.each(range, |key, value| {
-            let base = keys::batch_of(key).map(|(_, base)| base);
-            let meta = Meta::decode(key, value);
+        db.scan(range, |key, value| {
+            let base = keys::parse_batch_key(key).map(|(_, base)| base);
+            let meta = BatchMeta::decode(key, value);
             let (Some(base), Some(meta)) = (base, meta) else {
-                return Err(db.damaged(format!("log {}: corrupt batch entry", self.log.id)));
+                return Err(db.corruption(format!("log {}: corrupt batch entry", self.log.id)));
             };
             if base != next {
                 return Err(missing(next));
             }
             next = meta.last.saturating_add(1);
-            take(base, &meta)
+            visit(base, &meta)
         })
     }
 
     /// Loads the batch of an entry and verifies its CRC.
-    pub(super) fn batch(&self, db: &Db, base: i64, meta: &Meta) -> Result<StoredBatch, StoreError> {
-        let damaged = || {
+    pub(super) fn batch(
+        &self,
+        db: &Db,
+        base: i64,
+        meta: &BatchMeta,
+    ) -> Result<StoredBatch, StoreError> {
+        let corrupt = || {
             let log = self.log.id;
-            db.damaged(format!(
+            db.corruption(format!(
                 "log {log}: the data of the batch at offset {base} is missing or corrupt"
             ))
         };
         let len = meta.len as usize;
-        let piece_key = |piece| keys::piece_key(self.log.birth, base, piece);
-        let bytes = if len <= PIECE_BYTES {
-            db.get(&piece_key(0))?.ok_or_else(damaged)?
+        let chunk_key = |chunk| keys::chunk_key(self.log.birth, base, chunk);
+        let bytes = if len <= CHUNK_BYTES {
+            db.get(&chunk_key(0))?.ok_or_else(corrupt)?
         } else {
             let mut bytes = BytesMut::with_capacity(len);
-            db.each(piece_key(0)..piece_key(u32::MAX), |_, piece| {
-                bytes.extend_from_slice(piece);
+            db.scan(chunk_key(0)..chunk_key(u32::MAX), |_, chunk| {
+                bytes.extend_from_slice(chunk);
                 Ok(bytes.len() < len)
             })?;
             bytes.freeze()
         };
         if bytes.len() != len || crc32c::crc32c(&bytes) != meta.crc {
-            return Err(damaged());
+            return Err(corrupt());
         }
         // After compaction, the entry may begin before the batch's real base offset.
-        let first = bytes.first_chunk::<8>().ok_or_else(damaged)?;
+        let first = bytes.first_chunk::<8>().ok_or_else(corrupt)?;
         Ok(StoredBatch {
             base_offset: i64::from_be_bytes(*first),
             bytes,
@@ -259,17 +267,17 @@ impl Reader {
 
     /// Classifies a failed read. A concurrent deletion or trim yields `NotFound` or `OutOfRange`;
     /// any other failure takes the shard offline.
-    fn settle<T>(&self, from: i64, read: Result<T, StoreError>) -> Result<T, StoreError> {
+    fn classify_failure<T>(&self, from: i64, read: Result<T, StoreError>) -> Result<T, StoreError> {
         let Err(error) = read else {
             return read;
         };
-        let here = self.registry.get(self.log.id);
-        if here.is_none_or(|log| log.birth != self.log.birth) {
+        let registered = self.registry.get(self.log.id);
+        if registered.is_none_or(|log| log.birth != self.log.birth) {
             self.log.shard.check()?;
             return Err(StoreError::NotFound);
         }
         self.log.bounds_for(from)?;
-        self.log.shard.refuse(&error);
+        self.log.shard.take_offline(&error);
         Err(error)
     }
 }

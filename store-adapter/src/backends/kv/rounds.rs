@@ -25,7 +25,7 @@ const FILE_LEN: usize = 3 * SECTOR;
 
 /// A shard's open `rounds` file.
 #[derive(Debug)]
-pub(super) struct Rounds {
+pub(super) struct RoundsFile {
     file: Arc<dyn VolumeFile>,
     /// The number of the last recorded group commit.
     acknowledged: u64,
@@ -37,7 +37,7 @@ pub(super) fn rounds_path(shard: ShardId) -> VolumePath {
 }
 
 /// Rejects a shard that has a newer format version. Changes nothing.
-pub(super) async fn refuse_newer(
+pub(super) async fn reject_newer_format(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
 ) -> Result<(), StoreError> {
@@ -56,7 +56,7 @@ pub(super) async fn refuse_newer(
     }
 }
 
-impl Rounds {
+impl RoundsFile {
     /// Opens the file. It may be created only if `is_new`, meaning that no database exists yet.
     pub(super) async fn open(
         volume: &Arc<dyn Volume>,
@@ -70,56 +70,56 @@ impl Rounds {
                 let created = volume.create_new(&path).await;
                 created.map(|file| (file, Some(None)))
             }
-            Err(error) if error.is_not_found() => return Err(gone(&path)),
+            Err(error) if error.is_not_found() => return Err(missing_file(&path)),
             Err(error) => Err(error),
         };
         let (file, found) = opened.map_err(|error| volume_error(&error))?;
         let acknowledged = match found {
-            Some(Some(round)) => round,
+            Some(Some(commit)) => commit,
             // The file was just created, or a crash interrupted its initialization.
             Some(None) if is_new => {
-                begin(volume, &file, &path).await?;
+                initialize(volume, &file, &path).await?;
                 0
             }
-            _ => return Err(damaged(&path, "the file is corrupt")),
+            _ => return Err(corruption(&path, "the file is corrupt")),
         };
         Ok(Self { file, acknowledged })
     }
 
     /// Fails if a database that ends at commit `found` has lost acknowledged commits.
     pub(super) fn check(&self, shard: ShardId, found: u64) -> Result<(), StoreError> {
-        reaches(shard, found, self.acknowledged)
+        check_no_commit_lost(shard, found, self.acknowledged)
     }
 
-    /// Durably records that the database contains commit `round`, which may then be acknowledged.
-    pub(super) async fn acknowledge(&mut self, round: u64) -> Result<(), VolumeError> {
-        if round <= self.acknowledged {
+    /// Durably records that the database contains commit `commit`, which may then be acknowledged.
+    pub(super) async fn acknowledge(&mut self, commit: u64) -> Result<(), VolumeError> {
+        if commit <= self.acknowledged {
             return Ok(());
         }
-        self.write(round).await
+        self.write(commit).await
     }
 
-    /// Rewrites the header and the database's last commit, `round`, even if the file appears to
+    /// Rewrites the header and the database's last commit, `commit`, even if the file appears to
     /// hold them. After a failed fdatasync, the page cache marks the unwritten pages as clean.
-    pub(super) async fn count(&mut self, round: u64) -> Result<(), VolumeError> {
-        self.file.write_at(0, &[head().freeze()]).await?;
-        self.write(round).await
+    pub(super) async fn rewrite(&mut self, commit: u64) -> Result<(), VolumeError> {
+        self.file.write_at(0, &[header().freeze()]).await?;
+        self.write(commit).await
     }
 
-    async fn write(&mut self, round: u64) -> Result<(), VolumeError> {
-        let slot = slot_of(round);
+    async fn write(&mut self, commit: u64) -> Result<(), VolumeError> {
+        let slot = slot_of(commit);
         let offset = (SECTOR * (1 + slot)) as u64;
-        let bytes = encode(slot, round);
+        let bytes = encode(slot, commit);
         self.file.write_at(offset, &[bytes]).await?;
         self.file.sync_data().await?;
-        self.acknowledged = round;
+        self.acknowledged = commit;
         Ok(())
     }
 }
 
 /// Reads the last recorded commit of an offline shard, without changing anything. `is_new` means
 /// that no database exists.
-pub(super) async fn counted(
+pub(super) async fn read_acknowledged(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
     is_new: bool,
@@ -128,18 +128,22 @@ pub(super) async fn counted(
     let found = match volume.open(&path).await {
         Ok(file) => read(&file).await,
         Err(error) if error.is_not_found() && is_new => Ok(Some(None)),
-        Err(error) if error.is_not_found() => return Err(gone(&path)),
+        Err(error) if error.is_not_found() => return Err(missing_file(&path)),
         Err(error) => Err(error),
     };
     match found.map_err(|error| volume_error(&error))? {
-        Some(Some(round)) => Ok(round),
+        Some(Some(commit)) => Ok(commit),
         Some(None) if is_new => Ok(0),
-        _ => Err(damaged(&path, "the file is corrupt")),
+        _ => Err(corruption(&path, "the file is corrupt")),
     }
 }
 
 /// Rejects a database whose last commit, `found`, is before the last acknowledged one (`INV-S6`).
-pub(super) fn reaches(shard: ShardId, found: u64, acknowledged: u64) -> Result<(), StoreError> {
+pub(super) fn check_no_commit_lost(
+    shard: ShardId,
+    found: u64,
+    acknowledged: u64,
+) -> Result<(), StoreError> {
     if found >= acknowledged {
         return Ok(());
     }
@@ -148,19 +152,19 @@ pub(super) fn reaches(shard: ShardId, found: u64, acknowledged: u64) -> Result<(
          {acknowledged} was acknowledged",
         rounds_path(shard)
     );
-    Err(damaged(&kv_dir(shard), &why))
+    Err(corruption(&kv_dir(shard), &why))
 }
 
-fn gone(path: &VolumePath) -> StoreError {
-    damaged(path, "the file is missing, but the database exists")
+fn missing_file(path: &VolumePath) -> StoreError {
+    corruption(path, "the file is missing, but the database exists")
 }
 
-fn slot_of(round: u64) -> usize {
-    usize::from(round % 2 == 1)
+fn slot_of(commit: u64) -> usize {
+    usize::from(commit % 2 == 1)
 }
 
 /// Builds a corruption error, which keeps the shard offline.
-pub(super) fn damaged(path: &VolumePath, why: &str) -> StoreError {
+pub(super) fn corruption(path: &VolumePath, why: &str) -> StoreError {
     StoreError::Corrupt {
         path: path.to_string(),
         why: why.to_owned(),
@@ -171,30 +175,30 @@ pub(super) fn damaged(path: &VolumePath, why: &str) -> StoreError {
 /// is empty or only partly initialized.
 async fn read(file: &Arc<dyn VolumeFile>) -> Result<Option<Option<u64>>, VolumeError> {
     let bytes = file.read_at(0, FILE_LEN).await?;
-    if let Some(round) = decode(&bytes) {
-        return Ok(Some(Some(round)));
+    if let Some(commit) = decode(&bytes) {
+        return Ok(Some(Some(commit)));
     }
     let slots = bytes.get(SECTOR..).unwrap_or_default();
-    let bare = slots.iter().all(|byte| *byte == 0);
-    let mut begun = bytes.iter().zip(fresh());
-    let torn = begun.all(|(byte, first)| *byte == 0 || *byte == first);
-    Ok((bare || torn).then_some(None))
+    let has_no_slots = slots.iter().all(|byte| *byte == 0);
+    let mut pairs = bytes.iter().zip(initial_content());
+    let torn = pairs.all(|(byte, first)| *byte == 0 || *byte == first);
+    Ok((has_no_slots || torn).then_some(None))
 }
 
-async fn begin(
+async fn initialize(
     volume: &Arc<dyn Volume>,
     file: &Arc<dyn VolumeFile>,
     path: &VolumePath,
 ) -> Result<(), StoreError> {
     let written = async {
-        file.write_at(0, &[fresh()]).await?;
+        file.write_at(0, &[initial_content()]).await?;
         file.sync_data().await?;
         volume.sync_dir(&path.parent()).await
     };
     written.await.map_err(|error| volume_error(&error))
 }
 
-fn head() -> BytesMut {
+fn header() -> BytesMut {
     let mut out = BytesMut::with_capacity(FILE_LEN);
     out.put_slice(MAGIC);
     out.put_u32(FORMAT_VERSION);
@@ -205,24 +209,24 @@ fn head() -> BytesMut {
 }
 
 /// The initial content of the file, with no commit recorded.
-fn fresh() -> Bytes {
-    let mut out = head();
+fn initial_content() -> Bytes {
+    let mut out = header();
     out.put_slice(&encode(0, 0));
     out.put_slice(&encode(1, 0));
     out.freeze()
 }
 
-fn encode(slot: usize, round: u64) -> Bytes {
+fn encode(slot: usize, commit: u64) -> Bytes {
     let mut out = BytesMut::with_capacity(SECTOR);
-    out.put_u64(round);
-    out.put_u32(crc(slot, round));
+    out.put_u64(commit);
+    out.put_u32(crc(slot, commit));
     out.resize(SECTOR, 0);
     out.freeze()
 }
 
-fn crc(slot: usize, round: u64) -> u32 {
+fn crc(slot: usize, commit: u64) -> u32 {
     let slot = crc32c::crc32c(&[u8::from(slot == 1)]);
-    crc32c::crc32c_append(slot, &round.to_be_bytes())
+    crc32c::crc32c_append(slot, &commit.to_be_bytes())
 }
 
 fn version(bytes: &[u8]) -> Option<u32> {
@@ -237,8 +241,8 @@ fn decode(bytes: &[u8]) -> Option<u64> {
     }
     let slot = |slot: usize| {
         let mut bytes = bytes.get(SECTOR * (1 + slot)..)?;
-        let round = bytes.try_get_u64().ok()?;
-        (bytes.try_get_u32().ok()? == crc(slot, round)).then_some(round)
+        let commit = bytes.try_get_u64().ok()?;
+        (bytes.try_get_u32().ok()? == crc(slot, commit)).then_some(commit)
     };
     slot(0).max(slot(1))
 }
@@ -253,36 +257,36 @@ mod tests {
     use crate::volume::{MemoryVolume, block_on};
 
     #[test]
-    fn rounds_are_counted_and_a_torn_slot_takes_only_the_newest() {
+    fn torn_slot_loses_only_the_newest_commit() {
         block_on(async {
             let volume: Arc<dyn Volume> = Arc::new(MemoryVolume::new());
             let shard = ShardId(0);
             volume.create_dir_all(&kv_dir(shard)).await.unwrap();
-            let missing = Rounds::open(&volume, shard, false).await;
+            let missing = RoundsFile::open(&volume, shard, false).await;
             assert!(matches!(missing, Err(StoreError::Corrupt { .. })));
-            let mut rounds = Rounds::open(&volume, shard, true).await.unwrap();
-            for round in 1..=5 {
-                rounds.acknowledge(round).await.unwrap();
-                assert_eq!(rounds.acknowledged, round);
+            let mut rounds = RoundsFile::open(&volume, shard, true).await.unwrap();
+            for commit in 1..=5 {
+                rounds.acknowledge(commit).await.unwrap();
+                assert_eq!(rounds.acknowledged, commit);
             }
-            let again = Rounds::open(&volume, shard, false).await.unwrap();
-            assert_eq!(again.acknowledged, 5);
-            assert!(again.check(shard, 5).is_ok() && again.check(shard, 4).is_err());
+            let reopened = RoundsFile::open(&volume, shard, false).await.unwrap();
+            assert_eq!(reopened.acknowledged, 5);
+            assert!(reopened.check(shard, 5).is_ok() && reopened.check(shard, 4).is_err());
             let file = volume.open_write(&rounds_path(shard)).await.unwrap();
             let wrong = [Bytes::from_static(b"?")];
             let torn = file.write_at(2 * SECTOR as u64 + 3, &wrong);
             torn.await.unwrap();
-            let again = Rounds::open(&volume, shard, false).await.unwrap();
-            assert_eq!(again.acknowledged, 4);
+            let reopened = RoundsFile::open(&volume, shard, false).await.unwrap();
+            assert_eq!(reopened.acknowledged, 4);
             let torn = file.write_at(SECTOR as u64 + 3, &wrong);
             torn.await.unwrap();
-            assert!(Rounds::open(&volume, shard, false).await.is_err());
-            assert!(Rounds::open(&volume, shard, true).await.is_err());
+            assert!(RoundsFile::open(&volume, shard, false).await.is_err());
+            assert!(RoundsFile::open(&volume, shard, true).await.is_err());
         });
     }
 
     #[test]
-    fn a_file_torn_in_its_first_content_is_begun_anew() {
+    fn partly_initialized_file_is_recreated() {
         block_on(async {
             let shard = ShardId(0);
             // Only some sectors of the header and slots reached the disk.
@@ -291,17 +295,17 @@ mod tests {
                 volume.create_dir_all(&kv_dir(shard)).await.unwrap();
                 let file = volume.create_new(&rounds_path(shard)).await.unwrap();
                 let mut torn = vec![0; FILE_LEN];
-                let there = SECTOR * sectors.start..SECTOR * sectors.end;
-                torn[there.clone()].copy_from_slice(&fresh()[there]);
+                let written = SECTOR * sectors.start..SECTOR * sectors.end;
+                torn[written.clone()].copy_from_slice(&initial_content()[written]);
                 file.write_at(0, &[Bytes::from(torn)]).await.unwrap();
                 // If a database exists, the file was complete before, so a partial one is corrupt.
-                let whole = decode(&file.read_at(0, FILE_LEN).await.unwrap()).is_some();
-                let damaged = Rounds::open(&volume, shard, false).await.is_err();
-                assert_eq!(damaged, !whole, "{sectors:?}");
-                let mut rounds = Rounds::open(&volume, shard, true).await.unwrap();
+                let is_complete = decode(&file.read_at(0, FILE_LEN).await.unwrap()).is_some();
+                let is_rejected = RoundsFile::open(&volume, shard, false).await.is_err();
+                assert_eq!(is_rejected, !is_complete, "{sectors:?}");
+                let mut rounds = RoundsFile::open(&volume, shard, true).await.unwrap();
                 rounds.acknowledge(1).await.unwrap();
-                let again = Rounds::open(&volume, shard, false).await.unwrap();
-                assert_eq!(again.acknowledged, 1);
+                let reopened = RoundsFile::open(&volume, shard, false).await.unwrap();
+                assert_eq!(reopened.acknowledged, 1);
             }
         });
     }
@@ -323,7 +327,7 @@ mod tests {
     }
 
     /// A volume with the shard's directory, and the hook that makes its syncs fail.
-    async fn failing() -> (MemoryVolume, Arc<FailSync>, Arc<dyn Volume>) {
+    async fn volume_with_sync_hook() -> (MemoryVolume, Arc<FailSync>, Arc<dyn Volume>) {
         let memory = MemoryVolume::new();
         let hook = Arc::new(FailSync(AtomicBool::new(false)));
         let mount = memory.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
@@ -338,62 +342,62 @@ mod tests {
     }
 
     /// Asserts that commit 1 is still recorded after each of several power cuts.
-    async fn outlives_power_cuts(memory: &MemoryVolume, hook: &Arc<FailSync>) {
+    async fn assert_survives_power_cuts(memory: &MemoryVolume, hook: &Arc<FailSync>) {
         for seed in 0..8 {
             memory.power_cut(seed);
             let hook = Arc::clone(hook) as Arc<dyn StepHook>;
             let volume: Arc<dyn Volume> = Arc::new(memory.mount(hook, None));
-            let again = Rounds::open(&volume, ShardId(0), false).await.unwrap();
-            assert_eq!(again.acknowledged, 1, "{seed}");
+            let reopened = RoundsFile::open(&volume, ShardId(0), false).await.unwrap();
+            assert_eq!(reopened.acknowledged, 1, "{seed}");
         }
     }
 
     #[test]
-    fn a_round_whose_sync_failed_is_written_again_by_the_next_opening() {
+    fn recovery_rewrites_commit_whose_sync_failed() {
         block_on(async {
-            let (memory, hook, volume) = failing().await;
+            let (memory, hook, volume) = volume_with_sync_hook().await;
             let shard = ShardId(0);
-            let mut rounds = Rounds::open(&volume, shard, true).await.unwrap();
+            let mut rounds = RoundsFile::open(&volume, shard, true).await.unwrap();
             hook.0.store(true, Ordering::SeqCst);
             assert!(rounds.acknowledge(1).await.is_err());
-            let mut rounds = Rounds::open(&volume, shard, false).await.unwrap();
+            let mut rounds = RoundsFile::open(&volume, shard, false).await.unwrap();
             assert_eq!(rounds.acknowledged, 1);
-            rounds.count(1).await.unwrap();
-            outlives_power_cuts(&memory, &hook).await;
+            rounds.rewrite(1).await.unwrap();
+            assert_survives_power_cuts(&memory, &hook).await;
         });
     }
 
     #[test]
-    fn a_head_whose_sync_failed_is_written_again_by_the_next_opening() {
+    fn recovery_rewrites_header_whose_sync_failed() {
         block_on(async {
-            let (memory, hook, volume) = failing().await;
+            let (memory, hook, volume) = volume_with_sync_hook().await;
             let shard = ShardId(0);
             hook.0.store(true, Ordering::SeqCst);
-            assert!(Rounds::open(&volume, shard, true).await.is_err());
-            let mut rounds = Rounds::open(&volume, shard, true).await.unwrap();
+            assert!(RoundsFile::open(&volume, shard, true).await.is_err());
+            let mut rounds = RoundsFile::open(&volume, shard, true).await.unwrap();
             volume.sync_dir(&kv_dir(shard)).await.unwrap();
-            rounds.count(1).await.unwrap();
-            outlives_power_cuts(&memory, &hook).await;
+            rounds.rewrite(1).await.unwrap();
+            assert_survives_power_cuts(&memory, &hook).await;
         });
     }
 
     /// The content of the file after commits 4 and 5 were acknowledged.
-    async fn counted(volume: &Arc<dyn Volume>) -> Bytes {
+    async fn sample_file(volume: &Arc<dyn Volume>) -> Bytes {
         let shard = ShardId(0);
         volume.create_dir_all(&kv_dir(shard)).await.unwrap();
-        let mut rounds = Rounds::open(volume, shard, true).await.unwrap();
-        for round in 4..=5 {
-            rounds.acknowledge(round).await.unwrap();
+        let mut rounds = RoundsFile::open(volume, shard, true).await.unwrap();
+        for commit in 4..=5 {
+            rounds.acknowledge(commit).await.unwrap();
         }
         volume.read(&rounds_path(shard), 1 << 20).await.unwrap()
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_refused_or_forgets_one_round_at_most() {
+    fn corruption_is_rejected_or_loses_at_most_one_commit() {
         block_on(async {
             let shard = ShardId(0);
             let volume: Arc<dyn Volume> = Arc::new(MemoryVolume::new());
-            let written = counted(&volume).await;
+            let written = sample_file(&volume).await;
             assert_eq!((written.len(), decode(&written)), (FILE_LEN, Some(5)));
             for bit in 0..FILE_LEN * 8 {
                 let mut bytes = written.to_vec();
@@ -413,9 +417,9 @@ mod tests {
                 volume.remove(&path).await.unwrap();
                 let file = volume.create_new(&path).await.unwrap();
                 file.write_at(0, &[written.slice(..len)]).await.unwrap();
-                let cut = Rounds::open(&volume, shard, false).await;
+                let truncated = RoundsFile::open(&volume, shard, false).await;
                 assert!(
-                    matches!(cut, Err(StoreError::Corrupt { .. })),
+                    matches!(truncated, Err(StoreError::Corrupt { .. })),
                     "{len} bytes"
                 );
             }
@@ -423,12 +427,12 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_known_as_such() {
+    fn newer_format_version_is_recognized() {
         let mut head = BytesMut::from(&b"FPKV\0\0\0\x02"[..]);
         let crc = crc32c::crc32c(&head);
         head.put_u32(crc);
         assert_eq!(version(&head), Some(2));
-        assert_eq!(version(&fresh()), Some(FORMAT_VERSION));
+        assert_eq!(version(&initial_content()), Some(FORMAT_VERSION));
         assert_eq!(version(b"FPKV"), None);
         assert_eq!(decode(&head), None);
     }

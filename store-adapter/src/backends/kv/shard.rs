@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::db::Db;
-use super::state::Entry;
+use super::state::LogEntry;
 use crate::backends::journal::queue::Queue;
-use crate::backends::shards::Written;
+use crate::backends::shards::QueuedShard;
 use crate::ids::{LogId, ShardId};
 use crate::store::registry::Registered;
 use crate::store::{Bounds, Size, StoreError};
@@ -49,7 +49,7 @@ impl Shard {
     }
 
     /// Takes the shard offline after corruption or an I/O error.
-    pub(super) fn refuse(&self, error: &StoreError) {
+    pub(super) fn take_offline(&self, error: &StoreError) {
         if self.check().is_ok() {
             tracing::error!(shard = self.id.0, %error, "the shard is offline");
             self.queue.close(error);
@@ -57,7 +57,7 @@ impl Shard {
     }
 }
 
-impl Written for Shard {
+impl QueuedShard for Shard {
     fn dir(id: ShardId) -> VolumePath {
         super::kv_dir(id)
     }
@@ -86,12 +86,12 @@ pub(super) struct Log {
     pub(super) bounds: watch::Sender<Bounds>,
     size: Mutex<Size>,
     /// A sequence counter, incremented before and after compaction replaces batches.
-    replaced: AtomicU64,
+    compaction_seq: AtomicU64,
 }
 
 impl Log {
     /// A log of `shard`.
-    pub(super) fn new(id: LogId, entry: &Entry, shard: &Arc<Shard>) -> Arc<Self> {
+    pub(super) fn new(id: LogId, entry: &LogEntry, shard: &Arc<Shard>) -> Arc<Self> {
         Arc::new(Self {
             id,
             name: Arc::clone(&entry.name),
@@ -99,22 +99,22 @@ impl Log {
             shard: Arc::clone(shard),
             bounds: watch::Sender::new(entry.bounds),
             size: Mutex::new(size(entry)),
-            replaced: AtomicU64::new(0),
+            compaction_seq: AtomicU64::new(0),
         })
     }
 
     /// The compaction sequence counter, which is odd while batches are being replaced.
-    pub(super) fn replaced(&self) -> u64 {
-        self.replaced.load(Ordering::SeqCst)
+    pub(super) fn compaction_seq(&self) -> u64 {
+        self.compaction_seq.load(Ordering::SeqCst)
     }
 
     /// Marks the beginning or the end of a replacement of batches.
-    pub(super) fn replaces(&self) {
-        self.replaced.fetch_add(1, Ordering::SeqCst);
+    pub(super) fn bump_compaction_seq(&self) {
+        self.compaction_seq.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Publishes the log's durable size and bounds.
-    pub(super) fn publish(&self, entry: &Entry) {
+    pub(super) fn publish(&self, entry: &LogEntry) {
         *self.size.lock() = size(entry);
         self.bounds
             .send_if_modified(|bounds| std::mem::replace(bounds, entry.bounds) != entry.bounds);
@@ -140,12 +140,12 @@ impl Log {
 }
 
 /// The size of a log's batches after trims and compaction.
-pub(super) fn size(entry: &Entry) -> Size {
+pub(super) fn size(entry: &LogEntry) -> Size {
     Size {
         bytes: entry
-            .total
-            .saturating_sub(entry.before)
-            .saturating_add_signed(entry.gone.saturating_neg()),
+            .bytes_appended
+            .saturating_sub(entry.bytes_before_start)
+            .saturating_add_signed(entry.bytes_compacted.saturating_neg()),
         from: entry.bounds.start,
     }
 }

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::db::Changes;
-use super::keys::{self, Meta, PIECE_BYTES};
-use crate::backends::journal::queue::{Command, Queued, Reply, answer};
+use super::keys::{self, BatchMeta, CHUNK_BYTES};
+use crate::backends::journal::queue::{Command, Queued, Reply, respond};
 use crate::ids::{LeaderEpoch, LogId};
 use crate::store::{Append, Bounds, LogState, Op, StoreError};
 
 /// The state of one log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct LogEntry {
     /// The topic's name.
     pub(super) name: Arc<str>,
     /// Its creation sequence number, which is part of its batches' keys.
@@ -26,11 +26,11 @@ pub(super) struct Entry {
     /// The epoch of its last batch.
     pub(super) last_epoch: Option<LeaderEpoch>,
     /// Total size of the batches below the log start offset, ignoring compaction.
-    pub(super) before: u64,
+    pub(super) bytes_before_start: u64,
     /// Total size of all batches ever appended.
-    pub(super) total: u64,
+    pub(super) bytes_appended: u64,
     /// Bytes that compaction removed from the log start offset on. Not stored; recovery derives it.
-    pub(super) gone: i64,
+    pub(super) bytes_compacted: i64,
 }
 
 /// One step of compaction: batches of a log to remove, and their replacements.
@@ -43,13 +43,13 @@ pub(crate) struct Replace {
     /// The log's creation sequence number.
     pub(super) birth: u64,
     /// The value of [`super::shard::Log::replaced`] when the batches were read.
-    pub(super) seen: u64,
+    pub(super) compaction_seq: u64,
     /// Last offset of the first batch that was read.
-    pub(super) first_last: i64,
+    pub(super) first_batch_last: i64,
     /// The key offset and size of each batch to remove.
-    pub(super) gone: Vec<(i64, u32)>,
+    pub(super) removed: Vec<(i64, u32)>,
     /// Each batch to insert: the first offset that its entry covers, its metadata and its bytes.
-    pub(super) put: Vec<(i64, Meta, Bytes)>,
+    pub(super) put: Vec<(i64, BatchMeta, Bytes)>,
 }
 
 impl Replace {
@@ -60,7 +60,7 @@ impl Replace {
 }
 
 /// The logs of a shard.
-pub(super) type Table = BTreeMap<LogId, Entry>;
+pub(super) type Table = BTreeMap<LogId, LogEntry>;
 
 /// A response that is held until the group commit is durable.
 #[derive(Debug)]
@@ -75,14 +75,14 @@ impl Pending {
     /// Responds with `error`.
     pub(super) fn fail(self, error: StoreError) {
         match self {
-            Self::Done(reply) => answer(reply, Err(error)),
-            Self::Acquired(_, reply) => answer(reply, Err(error)),
+            Self::Done(reply) => respond(reply, Err(error)),
+            Self::Acquired(_, reply) => respond(reply, Err(error)),
         }
     }
 }
 
 /// The new state of each changed log; `None` if it is deleted.
-type Changed = BTreeMap<LogId, Option<Entry>>;
+type Changed = BTreeMap<LogId, Option<LogEntry>>;
 
 /// A group commit being planned.
 #[derive(Debug)]
@@ -92,7 +92,7 @@ pub(super) struct Plan<'a> {
     next_birth: u64,
     changed: Changed,
     /// The base offset and metadata of this commit's batches, per log and in offset order.
-    appended: BTreeMap<LogId, Vec<(i64, Meta)>>,
+    appended: BTreeMap<LogId, Vec<(i64, BatchMeta)>>,
     deleted: Vec<u64>,
     replaced: Option<LogId>,
     changes: Changes,
@@ -101,7 +101,7 @@ pub(super) struct Plan<'a> {
 
 /// A planned group commit, ready to be written.
 #[derive(Debug)]
-pub(super) struct Round {
+pub(super) struct GroupCommit {
     /// The new state of the changed logs.
     pub(super) changed: Changed,
     /// Births of logs that are deleted.
@@ -117,9 +117,9 @@ pub(super) struct Round {
 }
 
 /// Looks up stored batch entries.
-pub(super) trait Floor {
+pub(super) trait BatchLookup {
     /// The base offset and metadata of the last entry that begins at or before `offset`.
-    fn floor(&self, birth: u64, offset: i64) -> Result<Option<(i64, Meta)>, StoreError>;
+    fn floor(&self, birth: u64, offset: i64) -> Result<Option<(i64, BatchMeta)>, StoreError>;
 
     /// Bytes of the batches whose entries begin in `from..upto`.
     fn bytes(&self, birth: u64, from: i64, upto: i64) -> Result<u64, StoreError>;
@@ -142,7 +142,7 @@ impl<'a> Plan<'a> {
     }
 
     /// The log's state, including the changes planned so far.
-    fn get(&self, log: LogId) -> Option<&Entry> {
+    fn get(&self, log: LogId) -> Option<&LogEntry> {
         match self.changed.get(&log) {
             Some(changed) => changed.as_ref(),
             None => self.table.get(&log),
@@ -150,15 +150,19 @@ impl<'a> Plan<'a> {
     }
 
     /// Plans or rejects a command. `Err` means that the database failed, which aborts the commit.
-    pub(super) fn add(&mut self, queued: Queued, floor: &impl Floor) -> Result<(), StoreError> {
+    pub(super) fn add(
+        &mut self,
+        queued: Queued,
+        lookup: &impl BatchLookup,
+    ) -> Result<(), StoreError> {
         match queued.command {
-            Command::Group(ops, reply) => match self.group(&ops, floor) {
+            Command::Group(ops, reply) => match self.atomic_write(&ops, lookup) {
                 Ok(()) => self.pending.push(Pending::Done(reply)),
                 Err(error @ (StoreError::Corrupt { .. } | StoreError::Offline(_))) => {
-                    answer(reply, Err(error.clone()));
+                    respond(reply, Err(error.clone()));
                     return Err(error);
                 }
-                Err(error) => answer(reply, Err(error)),
+                Err(error) => respond(reply, Err(error)),
             },
             Command::Create(log, name, reply) => {
                 self.create(log, &name);
@@ -170,16 +174,16 @@ impl<'a> Plan<'a> {
             }
             Command::Acquire(log, epoch, reply) => match self.acquire(log, epoch) {
                 Ok(()) => self.pending.push(Pending::Acquired(log, reply)),
-                Err(error) => answer(reply, Err(error)),
+                Err(error) => respond(reply, Err(error)),
             },
             Command::Replace(replace, reply) => match self.replace(&replace) {
                 Ok(()) => self.pending.push(Pending::Done(reply)),
-                Err(error) => answer(reply, Err(error)),
+                Err(error) => respond(reply, Err(error)),
             },
             Command::Close(reply)
             | Command::Roll(reply)
-            | Command::Keep(_, reply)
-            | Command::Join(_, reply) => answer(reply, Ok(())),
+            | Command::Retain(_, reply)
+            | Command::ApplyMerge(_, reply) => respond(reply, Ok(())),
         }
         Ok(())
     }
@@ -188,32 +192,35 @@ impl<'a> Plan<'a> {
         if self.get(log).is_some() {
             return;
         }
-        let entry = Entry {
+        let entry = LogEntry {
             name: Arc::from(name),
             birth: self.next_birth,
             bounds: Bounds::default(),
             epoch: None,
             last_epoch: None,
-            before: 0,
-            total: 0,
-            gone: 0,
+            bytes_before_start: 0,
+            bytes_appended: 0,
+            bytes_compacted: 0,
         };
         self.next_birth += 1;
         self.changed.insert(log, Some(entry));
     }
 
     fn delete(&mut self, topic: Uuid) {
-        let of = |partition| LogId { topic, partition };
-        let known = self.table.range(of(0)..=of(u32::MAX)).map(|(log, _)| *log);
+        let log_id = |partition| LogId { topic, partition };
+        let known = self
+            .table
+            .range(log_id(0)..=log_id(u32::MAX))
+            .map(|(log, _)| *log);
         let new = self
             .changed
-            .range(of(0)..=of(u32::MAX))
+            .range(log_id(0)..=log_id(u32::MAX))
             .map(|(log, _)| *log);
         let logs: Vec<LogId> = known.chain(new).collect();
         for log in logs {
             if let Some(birth) = self.get(log).map(|entry| entry.birth) {
                 let key = keys::deleted_key(birth);
-                let value = keys::sealed(&key, Vec::new());
+                let value = keys::with_checksum(&key, Vec::new());
                 self.changes.put(key, value);
                 self.deleted.push(birth);
                 self.changed.insert(log, None);
@@ -236,8 +243,8 @@ impl<'a> Plan<'a> {
     }
 
     /// Plans an atomic write, or rejects it and changes nothing.
-    fn group(&mut self, ops: &[Op], floor: &impl Floor) -> Result<(), StoreError> {
-        let mut staged: BTreeMap<LogId, Entry> = BTreeMap::new();
+    fn atomic_write(&mut self, ops: &[Op], lookup: &impl BatchLookup) -> Result<(), StoreError> {
+        let mut staged: BTreeMap<LogId, LogEntry> = BTreeMap::new();
         let mut metas = Vec::new();
         for op in ops {
             let log = op.log();
@@ -247,24 +254,24 @@ impl<'a> Plan<'a> {
             };
             let entry = match op {
                 Op::Append(append) => {
-                    let (entry, meta) = appended(entry, append, self.max_append)?;
+                    let (entry, meta) = apply_append(entry, append, self.max_append)?;
                     metas.push((log, append.expect_end, meta));
                     entry
                 }
                 Op::Trim { epoch, start, .. } => {
                     let found = |birth, offset| {
-                        let mut own = metas.iter().filter(|(of, ..)| *of == log);
-                        let own = own.rfind(|(_, base, _)| *base <= offset);
-                        if let Some((_, base, meta)) = own {
+                        let mut planned = metas.iter().filter(|(of, ..)| *of == log);
+                        let planned = planned.rfind(|(_, base, _)| *base <= offset);
+                        if let Some((_, base, meta)) = planned {
                             return Ok(Some((*base, *meta)));
                         }
-                        self.floor(log, birth, offset, floor)
+                        self.floor(log, birth, offset, lookup)
                     };
                     let known = self.table.get(&log);
                     let known = known.filter(|known| known.birth == entry.birth);
-                    let bytes = |birth, from, upto| floor.bytes(birth, from, upto);
+                    let bytes = |birth, from, upto| lookup.bytes(birth, from, upto);
                     let stored = (known.map_or(0, |known| known.bounds.end), bytes);
-                    trimmed(entry, *epoch, *start, found, stored)?
+                    apply_trim(entry, *epoch, *start, found, stored)?
                 }
             };
             staged.insert(log, entry);
@@ -284,15 +291,15 @@ impl<'a> Plan<'a> {
         log: LogId,
         birth: u64,
         offset: i64,
-        floor: &impl Floor,
-    ) -> Result<Option<(i64, Meta)>, StoreError> {
-        let own = self.appended.get(&log).and_then(|own| {
-            let behind = own.partition_point(|(base, _)| *base <= offset);
-            own.get(behind.checked_sub(1)?).copied()
+        lookup: &impl BatchLookup,
+    ) -> Result<Option<(i64, BatchMeta)>, StoreError> {
+        let planned = self.appended.get(&log).and_then(|planned| {
+            let after = planned.partition_point(|(base, _)| *base <= offset);
+            planned.get(after.checked_sub(1)?).copied()
         });
-        match own {
-            Some(own) => Ok(Some(own)),
-            None => floor.floor(birth, offset),
+        match planned {
+            Some(planned) => Ok(Some(planned)),
+            None => lookup.floor(birth, offset),
         }
     }
 
@@ -305,20 +312,20 @@ impl<'a> Plan<'a> {
         if entry.birth != replace.birth {
             return Err(StoreError::NotFound);
         }
-        if replace.first_last < start {
+        if replace.first_batch_last < start {
             // Batches below the log start offset may already have been removed.
             return Err(StoreError::OutOfRange { start, end });
         }
-        for (base, len) in &replace.gone {
-            entry.gone = entry.gone.saturating_add(i64::from(*len));
+        for (base, len) in &replace.removed {
+            entry.bytes_compacted = entry.bytes_compacted.saturating_add(i64::from(*len));
             self.changes.remove(keys::batch_key(entry.birth, *base));
-            for piece in 0..keys::pieces(*len) {
-                let key = keys::piece_key(entry.birth, *base, piece);
+            for chunk in 0..keys::chunk_count(*len) {
+                let key = keys::chunk_key(entry.birth, *base, chunk);
                 self.changes.remove(key);
             }
         }
         for (base, meta, bytes) in &replace.put {
-            entry.gone = entry.gone.saturating_sub(i64::from(meta.len));
+            entry.bytes_compacted = entry.bytes_compacted.saturating_sub(i64::from(meta.len));
             self.write(entry.birth, *base, meta, bytes);
         }
         self.replaced = Some(replace.log);
@@ -326,18 +333,18 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    fn write(&mut self, birth: u64, base: i64, meta: &Meta, bytes: &[u8]) {
+    fn write(&mut self, birth: u64, base: i64, meta: &BatchMeta, bytes: &[u8]) {
         let key = keys::batch_key(birth, base);
         let value = meta.encode(&key);
         self.changes.put(key, value);
-        for (piece, bytes) in (0..).zip(bytes.chunks(PIECE_BYTES)) {
+        for (chunk, bytes) in (0..).zip(bytes.chunks(CHUNK_BYTES)) {
             self.changes
-                .put(keys::piece_key(birth, base, piece), bytes.to_vec());
+                .put(keys::chunk_key(birth, base, chunk), bytes.to_vec());
         }
     }
 
     /// Completes the plan. The commit's `number` is stored only if a log changed.
-    pub(super) fn finish(mut self, number: u64) -> Round {
+    pub(super) fn finish(mut self, number: u64) -> GroupCommit {
         for (log, entry) in &self.changed {
             let key = keys::log_key(*log);
             match entry {
@@ -349,10 +356,10 @@ impl<'a> Plan<'a> {
             }
         }
         if !self.changed.is_empty() {
-            let round = keys::encode_round(number);
-            self.changes.put(keys::ROUND_KEY.to_vec(), round);
+            let encoded = keys::encode_commit_number(number);
+            self.changes.put(keys::LAST_COMMIT_KEY.to_vec(), encoded);
         }
-        Round {
+        GroupCommit {
             changed: self.changed,
             deleted: self.deleted,
             replaced: self.replaced,
@@ -370,7 +377,7 @@ fn append_of(op: &Op) -> Option<&Append> {
     }
 }
 
-fn check_epoch(entry: &Entry, epoch: LeaderEpoch) -> Result<(), StoreError> {
+fn check_epoch(entry: &LogEntry, epoch: LeaderEpoch) -> Result<(), StoreError> {
     if entry.epoch == Some(epoch) {
         Ok(())
     } else {
@@ -378,7 +385,11 @@ fn check_epoch(entry: &Entry, epoch: LeaderEpoch) -> Result<(), StoreError> {
     }
 }
 
-fn appended(mut entry: Entry, append: &Append, max: usize) -> Result<(Entry, Meta), StoreError> {
+fn apply_append(
+    mut entry: LogEntry,
+    append: &Append,
+    max: usize,
+) -> Result<(LogEntry, BatchMeta), StoreError> {
     check_epoch(&entry, append.epoch)?;
     let len = append.batch.total_len();
     let Some(len) = u32::try_from(len).ok().filter(|_| len <= max) else {
@@ -395,29 +406,29 @@ fn appended(mut entry: Entry, append: &Append, max: usize) -> Result<(Entry, Met
         ));
     }
     let crc = crc32c::crc32c(append.batch.head());
-    let meta = Meta {
+    let meta = BatchMeta {
         last: header.last_offset(),
         append_ms: append.append_ms,
         max_timestamp: header.max_timestamp,
         len,
-        before: entry.total,
+        bytes_before: entry.bytes_appended,
         crc: crc32c::crc32c_append(crc, append.batch.records()),
     };
     entry.bounds.end = header.last_offset().saturating_add(1);
     entry.last_epoch = Some(append.epoch);
-    entry.total += u64::from(len);
+    entry.bytes_appended += u64::from(len);
     Ok((entry, meta))
 }
 
 /// Returns `entry` with its log start offset advanced to `start`. Batches from `stored_end` on are
-/// not in the database yet; `bytes` is [`Floor::bytes`].
-fn trimmed(
-    mut entry: Entry,
+/// not in the database yet; `bytes` is [`BatchLookup::bytes`].
+fn apply_trim(
+    mut entry: LogEntry,
     epoch: LeaderEpoch,
     start: i64,
-    floor: impl Fn(u64, i64) -> Result<Option<(i64, Meta)>, StoreError>,
+    floor: impl Fn(u64, i64) -> Result<Option<(i64, BatchMeta)>, StoreError>,
     (stored_end, bytes): (i64, impl Fn(u64, i64, i64) -> Result<u64, StoreError>),
-) -> Result<Entry, StoreError> {
+) -> Result<LogEntry, StoreError> {
     check_epoch(&entry, epoch)?;
     let bounds = entry.bounds;
     if start > bounds.end {
@@ -433,22 +444,24 @@ fn trimmed(
             floor(entry.birth, start)?
         };
         let before = match found {
-            Some((_, meta)) => meta.before,
-            None if start == bounds.end => entry.total,
-            None => entry.before,
+            Some((_, meta)) => meta.bytes_before,
+            None if start == bounds.end => entry.bytes_appended,
+            None => entry.bytes_before_start,
         };
         if start >= stored_end {
             // Every compacted batch is below the new log start offset.
-            entry.gone = 0;
-        } else if entry.gone != 0 {
+            entry.bytes_compacted = 0;
+        } else if entry.bytes_compacted != 0 {
             let first = floor(entry.birth, bounds.start)?;
             let first = first.map_or(bounds.start, |(base, _)| base);
             let upto = found.map_or(start, |(base, _)| base);
-            let left = bytes(entry.birth, first, upto)?;
-            let appended = before.saturating_sub(entry.before);
-            entry.gone -= appended.cast_signed().saturating_sub(left.cast_signed());
+            let remaining = bytes(entry.birth, first, upto)?;
+            let appended = before.saturating_sub(entry.bytes_before_start);
+            entry.bytes_compacted -= appended
+                .cast_signed()
+                .saturating_sub(remaining.cast_signed());
         }
-        entry.before = before;
+        entry.bytes_before_start = before;
         entry.bounds.start = start;
     }
     Ok(entry)

@@ -10,12 +10,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
 use super::KvConfig;
-use super::reader::{self, Job, Range, Reader};
-use super::recovery::{self, Request};
+use super::reader::{self, Job, ReadRequest, Reader};
+use super::recovery::{self, OpenRequest};
 use super::shard::{Log, Registry, Shard};
-use super::writer::{Parts, Writer};
-use crate::backends::journal::queue::{Command, Reply, answer};
-use crate::backends::shards::{Shards, Task, ask, submit};
+use super::writer::{Writer, WriterDeps};
+use crate::backends::journal::queue::{Command, Reply, respond};
+use crate::backends::shards::{Shards, Task, call_writer, submit};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
 use crate::store::{
@@ -40,11 +40,11 @@ pub struct KvStore {
     /// Each shard's writer task, running or finished. The lock serializes opening and closing.
     tasks: tokio::sync::Mutex<BTreeMap<ShardId, Task>>,
     /// Shards on which a sync failed. Reopening one rewrites its database file.
-    unsynced: Arc<Mutex<BTreeSet<ShardId>>>,
+    sync_failed: Arc<Mutex<BTreeSet<ShardId>>>,
     readers: Vec<mpsc::Sender<Job>>,
     next_reader: AtomicUsize,
     /// Serializes compactions, so that the rate limit of each is also the store's total.
-    pub(super) sifting: tokio::sync::Mutex<()>,
+    pub(super) compaction_lock: tokio::sync::Mutex<()>,
 }
 
 impl KvStore {
@@ -72,8 +72,8 @@ impl KvStore {
             registry: Arc::default(),
             shards: Shards::new(),
             tasks: tokio::sync::Mutex::default(),
-            sifting: tokio::sync::Mutex::default(),
-            unsynced: Arc::default(),
+            compaction_lock: tokio::sync::Mutex::default(),
+            sync_failed: Arc::default(),
             readers,
             next_reader: AtomicUsize::new(0),
         }
@@ -99,47 +99,47 @@ impl KvStore {
         read: impl FnOnce(Reader) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let log = self.log(id)?;
-        let turn = self.next_reader.fetch_add(1, Ordering::Relaxed);
-        let task = self.readers.get(turn % READERS);
+        let index = self.next_reader.fetch_add(1, Ordering::Relaxed);
+        let task = self.readers.get(index % READERS);
         let task = task.ok_or_else(|| StoreError::Offline("no reader task".to_owned()))?;
         let registry = Arc::clone(&self.registry);
-        reader::ask(task, move || read(Reader { log, registry })).await
+        reader::call(task, move || read(Reader { log, registry })).await
     }
 
     async fn open(&self, id: ShardId, owner: OwnerEpoch) -> Result<ShardInfo, StoreError> {
         let mut tasks = self.tasks.lock().await;
         let before = self.shards.begin_opening(Shard::new(id, 0));
         if let Some(task) = tasks.remove(&id) {
-            self.end(id, before, task).await;
+            self.stop_writer(id, before, task).await;
         }
         let shard = Arc::new(Shard::new(id, self.config.queue_bytes));
-        let opening = Opening {
+        let shard_task = ShardTask {
             env: self.env.clone(),
             config: self.config.clone(),
             owned: self.owned.clone(),
             root: self.root.clone(),
             registry: Arc::clone(&self.registry),
-            unsynced: Arc::clone(&self.unsynced),
+            sync_failed: Arc::clone(&self.sync_failed),
             shard: Arc::clone(&shard),
             owner,
         };
         let (opened, outcome) = oneshot::channel();
         let name = format!("kv-{}", id.0);
-        let task = Box::pin(opening.run(opened));
+        let task = Box::pin(shard_task.run(opened));
         tasks.insert(id, Task(self.env.runtime.spawn_io(&name, task)));
         let outcome = outcome.await;
         // Insert the shard even after a failure: its closed queue holds the error.
         self.shards.insert(Arc::clone(&shard));
         outcome.unwrap_or_else(|_| {
-            let error = recovery::ended(id);
+            let error = recovery::open_panicked(id);
             shard.queue.close(&error);
             Err(error)
         })
     }
 
     /// Closes a shard and waits for its writer to finish.
-    async fn end(&self, id: ShardId, shard: Option<Arc<Shard>>, task: Task) {
-        task.end(shard).await;
+    async fn stop_writer(&self, id: ShardId, shard: Option<Arc<Shard>>, task: Task) {
+        task.close_and_join(shard).await;
         self.registry.remove_shard(id);
     }
 
@@ -147,51 +147,51 @@ impl KvStore {
         let mut tasks = self.tasks.lock().await;
         while let Some((id, task)) = tasks.pop_first() {
             let shard = self.shards.remove(id);
-            self.end(id, shard, task).await;
+            self.stop_writer(id, shard, task).await;
         }
         Ok(())
     }
 }
 
 /// The inputs of a shard's task.
-struct Opening {
+struct ShardTask {
     env: Env,
     config: KvConfig,
     owned: OwnedFiles,
     root: PathBuf,
     registry: Arc<Registry>,
-    unsynced: Arc<Mutex<BTreeSet<ShardId>>>,
+    sync_failed: Arc<Mutex<BTreeSet<ShardId>>>,
     shard: Arc<Shard>,
     owner: OwnerEpoch,
 }
 
-impl Opening {
+impl ShardTask {
     /// Recovers the shard, sends the result to `opened`, and runs its writer until it is closed.
     async fn run(self, opened: Reply<ShardInfo>) {
         let id = self.shard.id;
-        let unsynced = AtomicBool::new(self.unsynced.lock().contains(&id));
-        let request = Request {
+        let sync_failed = AtomicBool::new(self.sync_failed.lock().contains(&id));
+        let request = OpenRequest {
             env: &self.env,
             owned: &self.owned,
             root: &self.root,
             config: &self.config,
             shard: id,
             owner: self.owner,
-            unsynced: &unsynced,
+            sync_failed: &sync_failed,
         };
         let found = match recovery::open(&request).await {
             Ok(found) => found,
             Err(error) => {
-                if unsynced.load(Ordering::SeqCst) {
-                    self.unsynced.lock().insert(id);
+                if sync_failed.load(Ordering::SeqCst) {
+                    self.sync_failed.lock().insert(id);
                 }
                 self.shard.queue.close(&error);
-                answer(opened, Err(error));
+                respond(opened, Err(error));
                 return;
             }
         };
-        self.unsynced.lock().remove(&id);
-        let parts = Parts {
+        self.sync_failed.lock().remove(&id);
+        let parts = WriterDeps {
             env: self.env,
             config: self.config,
             volume: Arc::clone(self.owned.volume()),
@@ -204,9 +204,9 @@ impl Opening {
             damaged: Vec::new(),
             dropped_tail_bytes: 0,
         };
-        answer(opened, Ok(info));
+        respond(opened, Ok(info));
         if writer.run().await {
-            self.unsynced.lock().insert(id);
+            self.sync_failed.lock().insert(id);
         }
     }
 }
@@ -253,7 +253,7 @@ impl LogStore for KvStore {
     fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState> {
         Box::pin(async move {
             let log = self.log(id)?;
-            ask(&*log.shard, |reply| Command::Acquire(id, epoch, reply)).await
+            call_writer(&*log.shard, |reply| Command::Acquire(id, epoch, reply)).await
         })
     }
 
@@ -269,11 +269,11 @@ impl LogStore for KvStore {
         max_bytes: usize,
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        let range = Range {
+        let range = ReadRequest {
             from,
             max_bytes,
             upto,
-            within: true,
+            is_strict_limit: true,
         };
         Box::pin(self.read_with(id, move |reader| reader.read(range)))
     }
@@ -285,11 +285,11 @@ impl LogStore for KvStore {
         max_bytes: usize,
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        let range = Range {
+        let range = ReadRequest {
             from,
             max_bytes,
             upto,
-            within: false,
+            is_strict_limit: false,
         };
         Box::pin(self.read_with(id, move |reader| reader.read(range)))
     }
@@ -316,7 +316,7 @@ impl LogStore for KvStore {
     }
 
     fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
-        Box::pin(self.sift(rewrite))
+        Box::pin(self.compact(rewrite))
     }
 
     fn bounds(&self, id: LogId) -> Option<Bounds> {

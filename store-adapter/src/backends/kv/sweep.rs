@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::db::{Changes, Db};
-use super::keys::{self, Meta};
+use super::keys::{self, BatchMeta};
 use super::state::Table;
 use crate::ids::LogId;
 use crate::store::StoreError;
@@ -58,10 +58,10 @@ impl Sweep {
 fn remove(db: &Db, birth: u64, start: i64, changes: &mut Changes) -> Result<bool, StoreError> {
     let mut done = true;
     let range = keys::batch_prefix(birth)..keys::batch_prefix(birth.saturating_add(1));
-    db.each(range, |key, value| {
-        let batch = keys::batch_of(key).zip(Meta::decode(key, value));
+    db.scan(range, |key, value| {
+        let batch = keys::parse_batch_key(key).zip(BatchMeta::decode(key, value));
         let ((_, base), meta) =
-            batch.ok_or_else(|| db.damaged("corrupt batch entry".to_owned()))?;
+            batch.ok_or_else(|| db.corruption("corrupt batch entry".to_owned()))?;
         if meta.last >= start {
             return Ok(false);
         }
@@ -70,8 +70,8 @@ fn remove(db: &Db, birth: u64, start: i64, changes: &mut Changes) -> Result<bool
             return Ok(false);
         }
         changes.remove(key.to_vec());
-        for piece in 0..meta.pieces() {
-            changes.remove(keys::piece_key(birth, base, piece));
+        for piece in 0..meta.chunk_count() {
+            changes.remove(keys::chunk_key(birth, base, piece));
         }
         Ok(true)
     })?;

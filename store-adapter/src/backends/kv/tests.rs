@@ -18,7 +18,9 @@ use crate::conformance::batch_of;
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::record::batch::BatchHeader;
 use crate::runtime::{BoxFuture, Clock, Env};
-use crate::store::{Append, Left, LogStore, Op, Rewrite, Sieve, Size, StoreError, StoredBatch};
+use crate::store::{
+    Append, CompactionFilter, LogStore, Op, Retained, Rewrite, Size, StoreError, StoredBatch,
+};
 use crate::volume::{DirEntry, PosixVolume, Space, Volume, VolumeFile, VolumeFuture, VolumePath};
 
 const SHARD: ShardId = ShardId(0);
@@ -27,9 +29,9 @@ const LOG: LogId = LogId {
     topic: Uuid::from_u128(1),
     partition: 0,
 };
-const BATCH: usize = 150_000;
+const BATCH_BYTES: usize = 150_000;
 /// The chunk size that earlier versions wrote.
-const OLD_PIECE: usize = 64 << 10;
+const OLD_CHUNK_BYTES: usize = 64 << 10;
 
 async fn open(dir: &Path, instance: u64) -> KvStore {
     let volume = Arc::new(PosixVolume::open(dir).unwrap());
@@ -43,10 +45,10 @@ async fn open(dir: &Path, instance: u64) -> KvStore {
 }
 
 fn append(end: i64) -> Op {
-    sized(end, BATCH)
+    append_sized(end, BATCH_BYTES)
 }
 
-fn sized(end: i64, bytes: usize) -> Op {
+fn append_sized(end: i64, bytes: usize) -> Op {
     Op::Append(Append {
         log: LOG,
         epoch: EPOCH,
@@ -65,16 +67,19 @@ fn trim(start: i64) -> Op {
 }
 
 /// Runs `work` on the database of a closed store.
-async fn alone<T: Send + 'static>(dir: &Path, work: impl FnOnce(&Db) -> T + Send + 'static) -> T {
+async fn with_closed_db<T: Send + 'static>(
+    dir: &Path,
+    work: impl FnOnce(&Db) -> T + Send + 'static,
+) -> T {
     let path = dir.join(sled_dir(SHARD).as_str());
     let work = move || work(&Db::open(path, "the test's".to_owned(), 1 << 20).unwrap());
     tokio::task::spawn_blocking(work).await.unwrap()
 }
 
 /// The chunks of all batches, by key.
-fn pieces(db: &Db) -> BTreeMap<Vec<u8>, Bytes> {
+fn chunks(db: &Db) -> BTreeMap<Vec<u8>, Bytes> {
     let mut found = BTreeMap::new();
-    db.each(vec![b'd']..vec![b'e'], |key, piece| {
+    db.scan(vec![b'd']..vec![b'e'], |key, piece| {
         found.insert(key.to_vec(), Bytes::copy_from_slice(piece));
         Ok(true)
     })
@@ -83,7 +88,7 @@ fn pieces(db: &Db) -> BTreeMap<Vec<u8>, Bytes> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn batches_in_larger_pieces_are_read_and_removed() {
+async fn batches_with_old_chunk_size_are_read_and_removed() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 1).await;
     store.create(LOG, "orders", SHARD).await.unwrap();
@@ -94,8 +99,8 @@ async fn batches_in_larger_pieces_are_read_and_removed() {
     let sent = store.read(LOG, 0, usize::MAX, i64::MAX).await.unwrap();
     assert_eq!(sent.len(), 2);
     store.close().await.unwrap();
-    let counts = alone(dir.path(), |db| {
-        let now = pieces(db);
+    let counts = with_closed_db(dir.path(), |db| {
+        let now = chunks(db);
         let mut batches: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
         let mut changes = Changes::default();
         for (key, piece) in &now {
@@ -106,15 +111,18 @@ async fn batches_in_larger_pieces_are_read_and_removed() {
         for (batch, bytes) in &batches {
             let birth = u64::from_be_bytes(batch[1..9].try_into().unwrap());
             let base = i64::from_be_bytes(batch[9..].try_into().unwrap());
-            for (number, piece) in (0..).zip(bytes.chunks(OLD_PIECE)) {
-                changes.put(keys::piece_key(birth, base, number), piece.to_vec());
+            for (number, piece) in (0..).zip(bytes.chunks(OLD_CHUNK_BYTES)) {
+                changes.put(keys::chunk_key(birth, base, number), piece.to_vec());
             }
         }
         db.apply(changes).unwrap();
         db.flush().unwrap();
-        (now.len(), pieces(db).len())
+        (now.len(), chunks(db).len())
     });
-    assert_eq!(counts.await, (2 * BATCH.div_ceil(keys::PIECE_BYTES), 6));
+    assert_eq!(
+        counts.await,
+        (2 * BATCH_BYTES.div_ceil(keys::CHUNK_BYTES), 6)
+    );
     let store = open(dir.path(), 2).await;
     let read = store.read(LOG, 0, usize::MAX, i64::MAX).await.unwrap();
     assert_eq!(read, sent);
@@ -123,31 +131,31 @@ async fn batches_in_larger_pieces_are_read_and_removed() {
     store.submit(vec![append(2)]).await.unwrap();
     store.submit(vec![append(3)]).await.unwrap();
     store.close().await.unwrap();
-    let left = alone(dir.path(), |db| pieces(db).len()).await;
-    assert_eq!(left, 2 * BATCH.div_ceil(keys::PIECE_BYTES));
+    let left = with_closed_db(dir.path(), |db| chunks(db).len()).await;
+    assert_eq!(left, 2 * BATCH_BYTES.div_ceil(keys::CHUNK_BYTES));
 }
 
 /// A compaction filter that keeps the batches whose base offsets are multiples of this number.
 #[derive(Debug)]
-struct Every(i64);
+struct KeepEveryNth(i64);
 
-impl Sieve for Every {
-    fn sift(&self, batch: &StoredBatch) -> Left {
+impl CompactionFilter for KeepEveryNth {
+    fn sift(&self, batch: &StoredBatch) -> Retained {
         if batch.base_offset % self.0 == 0 {
-            Left::Whole
+            Retained::Whole
         } else {
-            Left::Nothing
+            Retained::Nothing
         }
     }
 }
 
-fn every(each: i64, upto: i64) -> Rewrite {
+fn keep_every(nth: i64, upto: i64) -> Rewrite {
     Rewrite {
         log: LOG,
         epoch: EPOCH,
         upto,
         seal: false,
-        sieve: Arc::new(Every(each)),
+        sieve: Arc::new(KeepEveryNth(nth)),
         bytes_per_second: None,
     }
 }
@@ -158,18 +166,18 @@ async fn filled(dir: &Path, batches: i64, bytes: usize) -> KvStore {
     store.create(LOG, "orders", SHARD).await.unwrap();
     store.acquire(LOG, EPOCH).await.unwrap();
     for end in 0..batches {
-        store.submit(vec![sized(end, bytes)]).await.unwrap();
+        store.submit(vec![append_sized(end, bytes)]).await.unwrap();
     }
     store
 }
 
-fn is_full(batch: &StoredBatch) -> bool {
+fn has_records(batch: &StoredBatch) -> bool {
     BatchHeader::read(&batch.bytes).unwrap().records_count > 0
 }
 
 /// Reads the whole log. Checks that its batches and pieces cover every offset, and that the store
 /// reports their total size.
-async fn all(store: &KvStore) -> Vec<StoredBatch> {
+async fn read_and_check_all(store: &KvStore) -> Vec<StoredBatch> {
     let bounds = store.bounds(LOG).unwrap();
     let (mut found, mut next): (Vec<StoredBatch>, _) = (Vec::new(), bounds.start);
     while next < bounds.end {
@@ -199,21 +207,21 @@ async fn all(store: &KvStore) -> Vec<StoredBatch> {
 }
 
 /// The batches of `found` that have records.
-fn full(found: &[StoredBatch]) -> Vec<StoredBatch> {
+fn with_records(found: &[StoredBatch]) -> Vec<StoredBatch> {
     found
         .iter()
-        .filter(|batch| is_full(batch))
+        .filter(|batch| has_records(batch))
         .cloned()
         .collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_passes_a_sieve_stays_and_the_rest_goes() {
+async fn compaction_keeps_only_batches_that_the_filter_keeps() {
     let dir = tempfile::tempdir().unwrap();
     let store = filled(dir.path(), 40, 50_000).await;
-    let sent = all(&store).await;
+    let sent = read_and_check_all(&store).await;
     assert_eq!(store.settled(LOG), Some(40));
-    let done = store.rewrite(every(4, 30)).await.unwrap();
+    let done = store.rewrite(keep_every(4, 30)).await.unwrap();
     assert_eq!(done.upto, 30);
     assert!(done.bytes_after < done.bytes_before / 2, "{done:?}");
     let kept = |upto: i64| {
@@ -221,40 +229,40 @@ async fn what_passes_a_sieve_stays_and_the_rest_goes() {
             move |batch: &&StoredBatch| batch.base_offset % 4 == 0 || batch.base_offset >= upto;
         sent.iter().filter(keep).cloned().collect::<Vec<_>>()
     };
-    assert_eq!(full(&all(&store).await), kept(30));
+    assert_eq!(with_records(&read_and_check_all(&store).await), kept(30));
     // The log's last batch is kept even if the filter removes it.
-    let done = store.rewrite(every(4, 40)).await.unwrap();
+    let done = store.rewrite(keep_every(4, 40)).await.unwrap();
     assert_eq!(done.upto, 40);
-    let left = all(&store).await;
-    assert_eq!(full(&left), kept(39));
+    let left = read_and_check_all(&store).await;
+    assert_eq!(with_records(&left), kept(39));
     let first = store.find_time(LOG, 0, 3).await.unwrap();
     assert_eq!(first.as_ref(), sent.first());
     store.close().await.unwrap();
     let store = open(dir.path(), 2).await;
-    assert_eq!(all(&store).await, left);
+    assert_eq!(read_and_check_all(&store).await, left);
     // Trim into a compaction gap, then to the first batch after it.
     for start in [9, 12, 39] {
         store.submit(vec![trim(start)]).await.unwrap();
-        let now = all(&store).await;
-        let there = left.iter().filter(|batch| batch.last_offset >= start);
-        assert_eq!(now, there.cloned().collect::<Vec<_>>(), "{start}");
+        let now = read_and_check_all(&store).await;
+        let expected = left.iter().filter(|batch| batch.last_offset >= start);
+        assert_eq!(now, expected.cloned().collect::<Vec<_>>(), "{start}");
     }
     assert_eq!(
         store.acquire(LOG, LeaderEpoch(2)).await.unwrap().bounds.end,
         40
     );
-    let fenced = store.rewrite(every(8, 40)).await;
+    let fenced = store.rewrite(keep_every(8, 40)).await;
     assert_eq!(fenced, Err(StoreError::Fenced));
     store.close().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_compaction_resumes_only_after_its_replacement_has_ended() {
+async fn compaction_resumes_only_after_replacement_ends() {
     /// Runs on the writer's thread, at the moment of the response.
     struct Witness(Arc<super::shard::Log>, Arc<AtomicBool>, Waker);
     impl Wake for Witness {
         fn wake(self: Arc<Self>) {
-            let is_early = self.0.replaced() % 2 == 1;
+            let is_early = self.0.compaction_seq() % 2 == 1;
             self.1.fetch_or(is_early, Ordering::SeqCst);
             self.2.wake_by_ref();
         }
@@ -262,7 +270,7 @@ async fn a_compaction_resumes_only_after_its_replacement_has_ended() {
     let dir = tempfile::tempdir().unwrap();
     let store = filled(dir.path(), 8, 500).await;
     let (log, was_early) = (store.log(LOG).unwrap(), Arc::<AtomicBool>::default());
-    let mut rewrite = store.rewrite(every(4, 8));
+    let mut rewrite = store.rewrite(keep_every(4, 8));
     let done = std::future::poll_fn(|context| {
         let waker = context.waker().clone();
         let witness = Arc::new(Witness(Arc::clone(&log), Arc::clone(&was_early), waker));
@@ -275,17 +283,17 @@ async fn a_compaction_resumes_only_after_its_replacement_has_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sieves_trims_and_openings_in_any_order_leave_what_a_model_has() {
+async fn random_compactions_trims_and_reopens_match_model() {
     for seed in 0..8 {
         let mut random = fastrand::Rng::with_seed(seed);
         let dir = tempfile::tempdir().unwrap();
         let mut store = filled(dir.path(), 3, 500).await;
         let mut instance = 1;
         // For each batch, whether compaction removed it.
-        let mut gone = vec![false; 3];
-        let mut sent = all(&store).await;
+        let mut removed = vec![false; 3];
+        let mut sent = read_and_check_all(&store).await;
         for step in 0..40 {
-            let what = format!("seed {seed}, step {step}");
+            let context = format!("seed {seed}, step {step}");
             let bounds = store.bounds(LOG).unwrap();
             match random.u32(0..10) {
                 0 | 1 => {
@@ -293,11 +301,11 @@ async fn sieves_trims_and_openings_in_any_order_leave_what_a_model_has() {
                     store.submit(vec![trim(start)]).await.unwrap();
                 }
                 2..=4 => {
-                    let (each, upto) = (random.i64(1..6), random.i64(bounds.start..=bounds.end));
-                    store.rewrite(every(each, upto)).await.unwrap();
-                    let sifted = bounds.start..upto.min(bounds.end - 1);
-                    for at in sifted.filter(|at| at % each != 0) {
-                        gone[usize::try_from(at).unwrap()] = true;
+                    let (nth, upto) = (random.i64(1..6), random.i64(bounds.start..=bounds.end));
+                    store.rewrite(keep_every(nth, upto)).await.unwrap();
+                    let compacted = bounds.start..upto.min(bounds.end - 1);
+                    for at in compacted.filter(|at| at % nth != 0) {
+                        removed[usize::try_from(at).unwrap()] = true;
                     }
                 }
                 5 => {
@@ -307,33 +315,33 @@ async fn sieves_trims_and_openings_in_any_order_leave_what_a_model_has() {
                 }
                 _ => {
                     let bytes = random.usize(100..60_000);
-                    let op = sized(bounds.end, bytes);
+                    let op = append_sized(bounds.end, bytes);
                     store.submit(vec![op]).await.unwrap();
                     let read = store.read(LOG, bounds.end, 1, i64::MAX).await;
                     sent.extend(read.unwrap());
-                    gone.push(false);
+                    removed.push(false);
                 }
             }
             let start = store.bounds(LOG).unwrap().start;
-            let there = sent
+            let expected = sent
                 .iter()
-                .zip(&gone)
-                .filter(|(batch, gone)| batch.base_offset >= start && !**gone);
-            let there: Vec<StoredBatch> = there.map(|(batch, _)| batch.clone()).collect();
-            let mut found = full(&all(&store).await);
+                .zip(&removed)
+                .filter(|(batch, removed)| batch.base_offset >= start && !**removed);
+            let expected: Vec<StoredBatch> = expected.map(|(batch, _)| batch.clone()).collect();
+            let mut found = with_records(&read_and_check_all(&store).await);
             // The first batch returned may begin before the log start offset.
             found.retain(|batch| batch.base_offset >= start);
-            assert_eq!(found, there, "{what}");
+            assert_eq!(found, expected, "{context}");
         }
         store.close().await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_in_the_middle_see_whole_batches_and_go_forward() {
+async fn reads_during_compaction_see_whole_batches_and_progress() {
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(filled(dir.path(), 64, 20_000).await);
-    let sent = all(&store).await;
+    let sent = read_and_check_all(&store).await;
     let done = Arc::new(AtomicBool::new(false));
     let readers = (0..2).map(|_| {
         let (store, done, sent) = (Arc::clone(&store), Arc::clone(&done), sent.clone());
@@ -345,7 +353,7 @@ async fn readers_in_the_middle_see_whole_batches_and_go_forward() {
                     for batch in found {
                         assert!(batch.last_offset >= next, "{next}");
                         next = batch.last_offset + 1;
-                        if is_full(&batch) {
+                        if has_records(&batch) {
                             assert!(sent.contains(&batch), "{}", batch.base_offset);
                             seen.push(batch.base_offset);
                         }
@@ -356,8 +364,8 @@ async fn readers_in_the_middle_see_whole_batches_and_go_forward() {
         })
     });
     let readers: Vec<_> = readers.collect();
-    for each in [2, 4, 8, 16] {
-        store.rewrite(every(each, 64)).await.unwrap();
+    for nth in [2, 4, 8, 16] {
+        store.rewrite(keep_every(nth, 64)).await.unwrap();
     }
     done.store(true, Ordering::SeqCst);
     for reader in readers {
@@ -368,12 +376,12 @@ async fn readers_in_the_middle_see_whole_batches_and_go_forward() {
 
 /// A volume that counts ownership checks.
 #[derive(Debug)]
-struct Watched {
+struct CountingVolume {
     inner: PosixVolume,
-    looks: AtomicU64,
+    owner_checks: AtomicU64,
 }
 
-impl Volume for Watched {
+impl Volume for CountingVolume {
     fn create_new<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>> {
         self.inner.create_new(path)
     }
@@ -387,8 +395,9 @@ impl Volume for Watched {
     }
 
     fn read<'a>(&'a self, path: &'a VolumePath, max: u64) -> VolumeFuture<'a, Bytes> {
-        let look = path.file_name() == "current.json";
-        self.looks.fetch_add(u64::from(look), Ordering::SeqCst);
+        let is_owner_check = path.file_name() == "current.json";
+        self.owner_checks
+            .fetch_add(u64::from(is_owner_check), Ordering::SeqCst);
         self.inner.read(path, max)
     }
 
@@ -423,9 +432,9 @@ impl Volume for Watched {
 
 /// A clock that advances by an hour on every read, and whose sleeps never end.
 #[derive(Debug, Default)]
-struct Hours(AtomicU64);
+struct HourlyClock(AtomicU64);
 
-impl Clock for Hours {
+impl Clock for HourlyClock {
     fn wall_ms(&self) -> i64 {
         0
     }
@@ -440,37 +449,43 @@ impl Clock for Hours {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_sweeps_looks_whether_the_shard_is_still_its_own() {
+async fn writer_checks_ownership_while_sweeping() {
     let dir = tempfile::tempdir().unwrap();
-    let volume = Arc::new(Watched {
+    let volume = Arc::new(CountingVolume {
         inner: PosixVolume::open(dir.path()).unwrap(),
-        looks: AtomicU64::new(0),
+        owner_checks: AtomicU64::new(0),
     });
     let env = Env {
-        clock: Arc::new(Hours::default()),
+        clock: Arc::new(HourlyClock::default()),
         ..Env::real()
     };
-    let on: Arc<dyn Volume> = volume.clone();
-    let store = KvStore::new(env, on, dir.path(), KvConfig::default());
+    let shared: Arc<dyn Volume> = volume.clone();
+    let store = KvStore::new(env, shared, dir.path(), KvConfig::default());
     let owner = OwnerEpoch::single(1);
     store.open_shard(SHARD, owner).await.unwrap();
     store.create(LOG, "orders", SHARD).await.unwrap();
     store.acquire(LOG, EPOCH).await.unwrap();
     // Enough keys that the sweep needs many steps.
     for group in 0..8 {
-        let ops = (0..500).map(|n| sized(group * 500 + n, 80)).collect();
+        let ops = (0..500)
+            .map(|n| append_sized(group * 500 + n, 80))
+            .collect();
         store.submit(ops).await.unwrap();
     }
-    let looks = || volume.looks.load(Ordering::SeqCst);
-    let before = looks();
+    let owner_checks = || volume.owner_checks.load(Ordering::SeqCst);
+    let before = owner_checks();
     store.acquire(LOG, LeaderEpoch(2)).await.unwrap();
-    let of_a_round = looks() - before;
-    assert!(of_a_round > 0);
-    let before = looks();
+    let per_commit = owner_checks() - before;
+    assert!(per_commit > 0);
+    let before = owner_checks();
     store.delete(LOG.topic).await.unwrap();
-    let until = std::time::Instant::now() + Duration::from_mins(1);
-    while looks() <= before + of_a_round {
-        assert!(std::time::Instant::now() < until, "{} looks", looks());
+    let deadline = std::time::Instant::now() + Duration::from_mins(1);
+    while owner_checks() <= before + per_commit {
+        assert!(
+            std::time::Instant::now() < deadline,
+            "{} looks",
+            owner_checks()
+        );
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     store.close().await.unwrap();

@@ -9,13 +9,13 @@ use futures_util::FutureExt;
 
 use super::KvConfig;
 use super::db::{Changes, Db};
-use super::recovery::Opened;
-use super::room::Room;
-use super::rounds::Rounds;
+use super::recovery::OpenedShard;
+use super::rounds::RoundsFile;
 use super::shard::{Log, Registry, Shard, size};
-use super::state::{Entry, Pending, Plan, Round, Table};
+use super::space::SpaceEstimate;
+use super::state::{GroupCommit, LogEntry, Pending, Plan, Table};
 use super::sweep::Sweep;
-use crate::backends::journal::queue::{Command, Queued, answer};
+use crate::backends::journal::queue::{Command, Queued, respond};
 use crate::backends::journal::{FlushPolicy, owned_error, volume_error};
 use crate::ids::LogId;
 use crate::runtime::Env;
@@ -25,10 +25,10 @@ use crate::volume::{Volume, VolumeFile};
 
 /// How often an idle writer checks that it still owns the shard. A new owner has to wait for this
 /// writer to release the database's lock.
-const CLAIM_LOOK: Duration = Duration::from_secs(1);
+const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Attempts at an ownership check that fails with an I/O error, and the pause between them.
-const CHECK_TRIES: u32 = 5;
-const CHECK_PAUSE: Duration = Duration::from_millis(50);
+const CHECK_ATTEMPTS: u32 = 5;
+const CHECK_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The writer of one shard.
 #[derive(Debug)]
@@ -41,23 +41,23 @@ pub(super) struct Writer {
     claim: Claim,
     db: Arc<Db>,
     file: Arc<dyn VolumeFile>,
-    rounds: Rounds,
+    rounds: RoundsFile,
     /// The number of the last group commit written.
-    round: u64,
+    last_commit: u64,
     table: Table,
     logs: BTreeMap<LogId, Arc<Log>>,
     next_birth: u64,
     sweep: Sweep,
-    room: Room,
+    space: SpaceEstimate,
     /// The time of the last ownership check during a sweep.
-    looked: Duration,
+    last_owner_check: Duration,
     /// Whether a sync failed, so that the page cache may differ from the disk.
-    unsynced: bool,
+    sync_failed: bool,
 }
 
 /// The writer's dependencies, passed in by the task that opens the shard.
 #[derive(Debug)]
-pub(super) struct Parts {
+pub(super) struct WriterDeps {
     pub(super) env: Env,
     pub(super) config: KvConfig,
     pub(super) volume: Arc<dyn Volume>,
@@ -67,29 +67,29 @@ pub(super) struct Parts {
 
 impl Writer {
     /// Creates the writer of a recovered shard, and publishes its logs.
-    pub(super) fn new(parts: Parts, opened: Opened) -> Self {
-        let shard = parts.shard;
+    pub(super) fn new(deps: WriterDeps, opened: OpenedShard) -> Self {
+        let shard = deps.shard;
         *shard.db.lock() = Some(Arc::clone(&opened.db));
-        let found = opened.found;
-        let (mut logs, mut room) = (BTreeMap::new(), Room::default());
-        parts.registry.remove_shard(shard.id);
+        let found = opened.recovered;
+        let (mut logs, mut space) = (BTreeMap::new(), SpaceEstimate::default());
+        deps.registry.remove_shard(shard.id);
         for (id, entry) in &found.table {
             let log = Log::new(*id, entry, &shard);
-            parts.registry.insert([Arc::clone(&log)]);
-            room.count(0, size(entry).bytes);
+            deps.registry.insert([Arc::clone(&log)]);
+            space.record_resize(0, size(entry).bytes);
             logs.insert(*id, log);
         }
         Self {
-            env: parts.env,
-            config: parts.config,
-            volume: parts.volume,
-            registry: parts.registry,
+            env: deps.env,
+            config: deps.config,
+            volume: deps.volume,
+            registry: deps.registry,
             shard,
             claim: opened.claim,
             db: opened.db,
             file: opened.file,
             rounds: opened.rounds,
-            round: found.round,
+            last_commit: found.last_commit,
             table: found.table,
             logs,
             next_birth: found.next_birth,
@@ -97,28 +97,28 @@ impl Writer {
                 deleted: found.deleted,
                 trimmed: found.trimmed,
             },
-            room,
-            looked: Duration::ZERO,
-            unsynced: false,
+            space,
+            last_owner_check: Duration::ZERO,
+            sync_failed: false,
         }
     }
 
     /// Performs group commits until the shard is closed. Returns whether a sync failed.
     pub(super) async fn run(mut self) -> bool {
         let close = loop {
-            let Some(taken) = self.next().await else {
+            let Some(commands) = self.next().await else {
                 continue;
             };
-            let mut taken = taken.into_iter().peekable();
-            match taken.peek() {
+            let mut commands = commands.into_iter().peekable();
+            match commands.peek() {
                 None => break None,
                 Some(queued) if matches!(queued.command, Command::Close(_)) => {
-                    break taken.next().map(|queued| queued.command);
+                    break commands.next().map(|queued| queued.command);
                 }
-                Some(_) => self.round(taken.collect()).await,
+                Some(_) => self.group_commit(commands.collect()).await,
             }
         };
-        self.end(close).await
+        self.shut_down(close).await
     }
 
     /// Takes the queued commands. Returns `None` after a sweep step or an ownership check instead.
@@ -126,64 +126,64 @@ impl Writer {
         let (groups, bytes) = (self.config.round_groups, self.config.round_bytes);
         if !self.sweep.is_done() {
             let now = self.env.clock.monotonic();
-            if now.saturating_sub(self.looked) >= CLAIM_LOOK {
-                self.looked = now;
-                self.look_at_claim().await;
+            if now.saturating_sub(self.last_owner_check) >= OWNER_CHECK_INTERVAL {
+                self.last_owner_check = now;
+                self.close_if_fenced().await;
             }
             let queued = self.shard.queue.take(groups, bytes).now_or_never();
             if queued.is_none()
                 && let Err(error) = self.sweep.step(&self.db, &self.table)
             {
-                self.shard.refuse(&error);
+                self.shard.take_offline(&error);
             }
             return queued;
         }
         tokio::select! {
             biased;
             queued = self.shard.queue.take(groups, bytes) => Some(queued),
-            () = self.env.clock.sleep(CLAIM_LOOK) => {
-                self.look_at_claim().await;
+            () = self.env.clock.sleep(OWNER_CHECK_INTERVAL) => {
+                self.close_if_fenced().await;
                 None
             }
         }
     }
 
-    async fn look_at_claim(&self) {
+    async fn close_if_fenced(&self) {
         if self.claim.check().await == Err(OwnedError::Stale) {
-            self.lost_claim(Vec::new(), &OwnedError::Stale, false);
+            self.on_lost_claim(Vec::new(), &OwnedError::Stale, false);
         }
     }
 
-    async fn round(&mut self, taken: Vec<Queued>) {
-        let full = self.no_room_for(&taken).await;
+    async fn group_commit(&mut self, commands: Vec<Queued>) {
+        let full = self.disk_full_error(&commands).await;
         let mut plan = Plan::new(&self.table, self.config.max_append, self.next_birth);
         let mut broken = None;
-        for queued in taken {
-            let refused = full
+        for queued in commands {
+            let rejection = full
                 .as_ref()
                 .filter(|_| queued.command.append_bytes() > 0)
                 .or(broken.as_ref());
-            match refused {
-                Some(error) => queued.command.refuse(error.clone()),
+            match rejection {
+                Some(error) => queued.command.reject(error.clone()),
                 None if self.is_stale(&queued.command) => {
                     let why = "the log was compacted concurrently".to_owned();
-                    queued.command.refuse(StoreError::Unavailable(why));
+                    queued.command.reject(StoreError::Unavailable(why));
                 }
                 None => broken = plan.add(queued, &*self.db).err(),
             }
         }
-        let round = plan.finish(self.round + 1);
+        let planned = plan.finish(self.last_commit + 1);
         if let Some(error) = broken {
-            self.shard.refuse(&error);
-            fail(round.pending, &error);
-        } else if !round.pending.is_empty() {
-            self.commit(round).await;
+            self.shard.take_offline(&error);
+            fail(planned.pending, &error);
+        } else if !planned.pending.is_empty() {
+            self.commit(planned).await;
         }
         if !self.sweep.is_done()
             && self.shard.check().is_ok()
             && let Err(error) = self.sweep.step(&self.db, &self.table)
         {
-            self.shard.refuse(&error);
+            self.shard.take_offline(&error);
         }
     }
 
@@ -193,40 +193,40 @@ impl Writer {
             return false;
         };
         let log = self.logs.get(&replace.log);
-        log.is_none_or(|log| log.replaced() != replace.seen)
+        log.is_none_or(|log| log.compaction_seq() != replace.compaction_seq)
     }
 
-    async fn commit(&mut self, mut round: Round) {
-        let written = !round.changed.is_empty();
-        let replaced = round.replaced.and_then(|id| self.logs.get(&id).cloned());
+    async fn commit(&mut self, mut planned: GroupCommit) {
+        let written = !planned.changed.is_empty();
+        let replaced = planned.replaced.and_then(|id| self.logs.get(&id).cloned());
         if let Some(log) = &replaced {
-            log.replaces();
+            log.bump_compaction_seq();
         }
         if written {
-            let changes = std::mem::take(&mut round.changes);
+            let changes = std::mem::take(&mut planned.changes);
             if let Err(error) = self.write(changes).await {
                 tracing::error!(shard = self.shard.id.0, %error, "group commit failed");
-                self.shard.refuse(&error);
-                fail(round.pending, &StoreError::Uncertain { fenced: false });
+                self.shard.take_offline(&error);
+                fail(planned.pending, &StoreError::Uncertain { fenced: false });
                 return;
             }
         }
         if let Err(error) = self.check_claim().await {
-            self.lost_claim(round.pending, &error, written);
+            self.on_lost_claim(planned.pending, &error, written);
             return;
         }
         // Before the response, or the next step of the compaction could read the count too early.
         if let Some(log) = replaced {
-            log.replaces();
+            log.bump_compaction_seq();
         }
-        self.publish(round);
+        self.publish(planned);
     }
 
     async fn write(&mut self, changes: Changes) -> Result<(), StoreError> {
-        let number = self.round + 1;
+        let number = self.last_commit + 1;
         self.db.apply(changes)?;
         self.db.flush()?;
-        self.round = number;
+        self.last_commit = number;
         if self.config.flush == FlushPolicy::Fsync {
             self.sync().await?;
         }
@@ -237,10 +237,10 @@ impl Writer {
     async fn sync(&mut self) -> Result<(), StoreError> {
         let synced = async {
             self.file.sync_data().await?;
-            self.rounds.acknowledge(self.round).await
+            self.rounds.acknowledge(self.last_commit).await
         };
         let synced = synced.await;
-        self.unsynced |= synced.is_err();
+        self.sync_failed |= synced.is_err();
         synced.map_err(|error| match volume_error(&error) {
             StoreError::Offline(why) => StoreError::Offline(why),
             other => StoreError::Offline(other.to_string()),
@@ -252,9 +252,9 @@ impl Writer {
         let mut tries = 1;
         loop {
             match self.claim.check().await {
-                Err(OwnedError::NotApplied(error)) if tries < CHECK_TRIES => {
+                Err(OwnedError::NotApplied(error)) if tries < CHECK_ATTEMPTS => {
                     tracing::warn!(%error, "failed to read the shard's owner; retrying");
-                    self.env.clock.sleep(CHECK_PAUSE).await;
+                    self.env.clock.sleep(CHECK_BACKOFF).await;
                     tries += 1;
                 }
                 outcome => return outcome,
@@ -262,7 +262,7 @@ impl Writer {
         }
     }
 
-    fn lost_claim(&self, pending: Vec<Pending>, error: &OwnedError, written: bool) {
+    fn on_lost_claim(&self, pending: Vec<Pending>, error: &OwnedError, written: bool) {
         let fenced = *error == OwnedError::Stale;
         let shard_error = match owned_error(error) {
             StoreError::Fenced => StoreError::Fenced,
@@ -281,13 +281,14 @@ impl Writer {
         }
     }
 
-    fn publish(&mut self, round: Round) {
-        self.next_birth = round.next_birth;
-        self.sweep.deleted.extend(round.deleted);
-        for (id, entry) in round.changed {
+    fn publish(&mut self, planned: GroupCommit) {
+        self.next_birth = planned.next_birth;
+        self.sweep.deleted.extend(planned.deleted);
+        for (id, entry) in planned.changed {
             let before = self.table.get(&id);
-            let bytes = |entry: Option<&Entry>| entry.map_or(0, |entry| size(entry).bytes);
-            self.room.count(bytes(before), bytes(entry.as_ref()));
+            let bytes = |entry: Option<&LogEntry>| entry.map_or(0, |entry| size(entry).bytes);
+            self.space
+                .record_resize(bytes(before), bytes(entry.as_ref()));
             let birth = entry.as_ref().map(|entry| entry.birth);
             if before.is_some_and(|before| Some(before.birth) != birth) {
                 self.registry.remove(id, self.shard.id);
@@ -314,10 +315,10 @@ impl Writer {
             self.table.insert(id, entry);
         }
         // Respond in reverse order, so a task that awaits several in order is woken only once.
-        for pending in round.pending.into_iter().rev() {
+        for pending in planned.pending.into_iter().rev() {
             match pending {
-                Pending::Done(reply) => answer(reply, Ok(())),
-                Pending::Acquired(log, reply) => answer(reply, self.state(log)),
+                Pending::Done(reply) => respond(reply, Ok(())),
+                Pending::Acquired(log, reply) => respond(reply, self.state(log)),
             }
         }
     }
@@ -332,8 +333,8 @@ impl Writer {
 
     /// Returns the error for appends if disk space is low, because sled cannot survive a full disk.
     /// Trims and deletions are still accepted.
-    async fn no_room_for(&self, taken: &[Queued]) -> Option<StoreError> {
-        let bytes = taken.iter().map(|queued| queued.command.append_bytes());
+    async fn disk_full_error(&self, commands: &[Queued]) -> Option<StoreError> {
+        let bytes = commands.iter().map(|queued| queued.command.append_bytes());
         let bytes = bytes.sum::<usize>() as u64;
         if bytes == 0 {
             return None;
@@ -341,25 +342,25 @@ impl Writer {
         let space = self.volume.space().await.ok()?;
         let len = self.file.size().await.unwrap_or(0);
         // Compaction removes more than it writes, and has a group commit to itself.
-        let compacts = taken
+        let compacts = commands
             .iter()
             .all(|one| matches!(one.command, Command::Replace(..)));
-        if compacts && Room::is_to_remove(bytes, space) {
+        if compacts && SpaceEstimate::can_compact(bytes, space) {
             return None;
         }
-        let inside = self.sweep.is_done() && self.room.is_inside(bytes, len, space);
-        if inside || Room::is_beside(bytes, len, space, self.config.reserve) {
+        let fits_in_file = self.sweep.is_done() && self.space.fits_in_file(bytes, len, space);
+        if fits_in_file || SpaceEstimate::can_grow_file(bytes, len, space, self.config.reserve) {
             return None;
         }
         let path = super::sled_dir(self.shard.id).to_string();
         if let Some(space) = &self.config.space {
-            space.refused(&path);
+            space.mark_full(&path);
         }
         Some(StoreError::Full { path })
     }
 
     /// Releases the database, then responds to the close command. Returns whether a sync failed.
-    async fn end(mut self, close: Option<Command>) -> bool {
+    async fn shut_down(mut self, close: Option<Command>) -> bool {
         let mut outcome = Ok(());
         if self.shard.check().is_ok() {
             outcome = match self.db.flush() {
@@ -369,14 +370,14 @@ impl Writer {
         }
         let closed = StoreError::Offline("the shard was closed".to_owned());
         self.shard.queue.close(&closed);
-        let unsynced = self.unsynced;
+        let sync_failed = self.sync_failed;
         let shard = Arc::clone(&self.shard);
         drop(shard.db.lock().take());
         drop(self);
         if let Some(Command::Close(reply)) = close {
-            answer(reply, outcome);
+            respond(reply, outcome);
         }
-        unsynced
+        sync_failed
     }
 }
 

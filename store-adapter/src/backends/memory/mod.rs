@@ -4,7 +4,7 @@
 //! store ([`MemoryStore::another_handle`]): they simulate several brokers, and fence one another as
 //! with the journal store. The data is dropped with the last handle.
 
-mod sift;
+mod compaction;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -394,7 +394,7 @@ impl LogStore for MemoryStore {
     }
 
     fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
-        ready(self.sift(&rewrite))
+        ready(self.compact(&rewrite))
     }
 
     fn bounds(&self, id: LogId) -> Option<Bounds> {

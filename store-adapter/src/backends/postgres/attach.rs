@@ -3,7 +3,7 @@
 use tokio_postgres::{IsolationLevel, Transaction};
 
 use super::PostgresConfig;
-use super::connection::{Session, failed};
+use super::connection::{Session, store_error};
 use crate::ids::ShardId;
 use crate::remote::{Logs, check_identity, not_found};
 use crate::store::StoreError;
@@ -17,19 +17,22 @@ pub(super) async fn attach(
     must_exist: bool,
 ) -> Result<(), StoreError> {
     let reject = |why: String| Err(StoreError::Offline(why));
-    let txn = client.transaction().await.map_err(failed)?;
+    let txn = client.transaction().await.map_err(store_error)?;
     // Brokers may start at the same time.
     let (schema, lock) = (&config.schema, "SELECT pg_advisory_xact_lock(hashtext($1))");
     txn.batch_execute("SET LOCAL lock_timeout = 0")
         .await
-        .map_err(failed)?;
-    txn.execute(lock, &[schema]).await.map_err(failed)?;
+        .map_err(store_error)?;
+    txn.execute(lock, &[schema]).await.map_err(store_error)?;
     let exists = "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1::text), \
                   EXISTS (SELECT FROM pg_tables WHERE (schemaname, tablename) = ($1, 'format'))";
-    let exists = txn.query_one(exists, &[schema]).await.map_err(failed)?;
+    let exists = txn
+        .query_one(exists, &[schema])
+        .await
+        .map_err(store_error)?;
     if exists.get(0) {
         let usage = "SELECT has_schema_privilege($1::text, 'USAGE')";
-        let usage = txn.query_one(usage, &[schema]).await.map_err(failed)?;
+        let usage = txn.query_one(usage, &[schema]).await.map_err(store_error)?;
         if !usage.get::<_, bool>(0) {
             return reject(format!("PostgreSQL: permission denied for schema {schema}"));
         }
@@ -41,10 +44,14 @@ pub(super) async fn attach(
     // Skip this if an administrator has prepared the schema: the user may lack the privilege.
     if !exists.get::<_, bool>(0) {
         let create = format!("CREATE SCHEMA \"{schema}\"");
-        txn.batch_execute(&create).await.map_err(failed)?;
+        txn.batch_execute(&create).await.map_err(store_error)?;
     }
     let current = "SELECT coalesce(current_schema(), '')::text";
-    let current: String = txn.query_one(current, &[]).await.map_err(failed)?.get(0);
+    let current: String = txn
+        .query_one(current, &[])
+        .await
+        .map_err(store_error)?
+        .get(0);
     if current != *schema {
         return reject(format!(
             "PostgreSQL uses the schema \"{current}\" instead of \"{schema}\"; connect directly, \
@@ -54,14 +61,14 @@ pub(super) async fn attach(
     if is_new {
         txn.batch_execute(include_str!("schema.sql"))
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
         let insert = "INSERT INTO format VALUES ($1, $2)";
         txn.execute(insert, &[&FORMAT, &cluster_id])
             .await
-            .map_err(failed)?;
+            .map_err(store_error)?;
     }
     check_format(&txn, config, cluster_id).await?;
-    txn.commit().await.map_err(failed)
+    txn.commit().await.map_err(store_error)
 }
 
 async fn check_format(
@@ -72,12 +79,12 @@ async fn check_format(
     let format = txn
         .query_one("SELECT version, cluster_id FROM format", &[])
         .await;
-    let format = format.map_err(failed)?;
+    let format = format.map_err(store_error)?;
     let (version, owner) = (format.try_get(0), format.try_get(1));
     check_identity(
         config,
-        (version.map_err(failed)?, FORMAT),
-        (owner.map_err(failed)?, cluster_id),
+        (version.map_err(store_error)?, FORMAT),
+        (owner.map_err(store_error)?, cluster_id),
     )
 }
 
@@ -90,11 +97,11 @@ pub(super) async fn inspect(
     let txn = client
         .build_transaction()
         .isolation_level(IsolationLevel::RepeatableRead);
-    let txn = txn.read_only(true).start().await.map_err(failed)?;
+    let txn = txn.read_only(true).start().await.map_err(store_error)?;
     let exists = txn
         .query_one("SELECT to_regclass('format') IS NOT NULL", &[])
         .await;
-    if !exists.map_err(failed)?.get::<_, bool>(0) {
+    if !exists.map_err(store_error)?.get::<_, bool>(0) {
         return Err(not_found(config));
     }
     check_format(&txn, config, cluster_id).await?;
@@ -102,12 +109,14 @@ pub(super) async fn inspect(
     for row in txn
         .query("SELECT shard FROM shards ORDER BY 1", &[])
         .await
-        .map_err(failed)?
+        .map_err(store_error)?
     {
         let shard: i64 = row.get(0);
-        let logs = super::rounds::logs(&txn, shard).await.map_err(failed)?;
+        let logs = super::rounds::logs(&txn, shard)
+            .await
+            .map_err(store_error)?;
         shards.push((ShardId(shard.try_into().unwrap_or(u32::MAX)), logs));
     }
-    txn.commit().await.map_err(failed)?;
+    txn.commit().await.map_err(store_error)?;
     Ok(shards)
 }

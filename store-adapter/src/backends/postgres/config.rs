@@ -43,12 +43,12 @@ pub struct PostgresConfig {
     pub(super) pool_size: usize,
     pub(super) interval: Duration,
     /// The URL without its password and parameters.
-    place: String,
+    location: String,
 }
 
 impl fmt::Display for PostgresConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}?schema={}", self.place, self.schema)
+        write!(f, "{}?schema={}", self.location, self.schema)
     }
 }
 
@@ -61,7 +61,7 @@ impl fmt::Debug for PostgresConfig {
 /// Two configs are equal if they name the same store.
 impl PartialEq for PostgresConfig {
     fn eq(&self, other: &Self) -> bool {
-        (&self.place, &self.schema) == (&other.place, &other.schema)
+        (&self.location, &self.schema) == (&other.location, &other.schema)
     }
 }
 
@@ -98,8 +98,10 @@ impl<'a> Parameters<'a> {
 
     fn number(&self, name: &str, range: RangeInclusive<u16>, default: u16) -> Result<u16, String> {
         let number = self.get(name).map_or(Some(default), |it| it.parse().ok());
-        let wrong = || format!("{name} is from {} to {}", range.start(), range.end());
-        number.filter(|it| range.contains(it)).ok_or_else(wrong)
+        let out_of_range = || format!("{name} is from {} to {}", range.start(), range.end());
+        number
+            .filter(|it| range.contains(it))
+            .ok_or_else(out_of_range)
     }
 }
 
@@ -158,27 +160,28 @@ impl PostgresConfig {
         let (account, server) = base.rsplit_once('@').ok_or(malformed)?;
         let whole: tokio_postgres::Config = base.parse().map_err(|_| malformed)?;
         let user = whole.get_user().filter(|it| !it.is_empty());
-        let place = format!("postgres://{}@{server}", user.ok_or(malformed)?);
-        let given = Parameters::parse(query)?;
+        let location = format!("postgres://{}@{server}", user.ok_or(malformed)?);
+        let parameters = Parameters::parse(query)?;
         let read = |name: &str, path: &str| {
             read(path).map_err(|why| format!("{name} is a readable file ({why})"))
         };
-        let schema = given.get("schema").unwrap_or("fencepost").to_owned();
+        let schema = parameters.get("schema").unwrap_or("fencepost").to_owned();
         let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
         if !(1..=63).contains(&schema.len()) || !schema.chars().all(is_plain) {
             return Err("schema has 1 to 63 lowercase letters, digits or underscores".into());
         }
-        let file = given.get("password_file");
+        let file = parameters.get("password_file");
         let file = file.map(|path| read("password_file", path)).transpose()?;
         let file = file.as_deref().map(|it| it.trim_end_matches(['\r', '\n']));
         let password = file.or(password.filter(|_| whole.get_password().is_none()));
-        let (ssl, tls) = tls(&given, read)?;
-        let binding = match given.one_of("channel_binding", &["disable", "prefer", "require"])? {
-            Some("disable") => ChannelBinding::Disable,
-            Some("require") => ChannelBinding::Require,
-            _ => ChannelBinding::Prefer,
-        };
-        let connect_timeout = given.number("connect_timeout", 1..=600, 5)?;
+        let (ssl, tls) = tls(&parameters, read)?;
+        let binding =
+            match parameters.one_of("channel_binding", &["disable", "prefer", "require"])? {
+                Some("disable") => ChannelBinding::Disable,
+                Some("require") => ChannelBinding::Require,
+                _ => ChannelBinding::Prefer,
+            };
+        let connect_timeout = parameters.number("connect_timeout", 1..=600, 5)?;
         let connect_timeout = Duration::from_secs(connect_timeout.into());
         let (hosts, database) = server.split_once('/').unwrap_or((server, ""));
         let host = |host: &str| -> Result<_, String> {
@@ -190,22 +193,23 @@ impl PostgresConfig {
             driver
                 .ssl_mode(ssl)
                 .channel_binding(binding)
-                .application_name(given.get("application_name").unwrap_or("fencepost"))
+                .application_name(parameters.get("application_name").unwrap_or("fencepost"))
                 .connect_timeout(connect_timeout)
                 .keepalives_idle(Duration::from_secs(30));
             Ok((host.to_owned(), driver))
         };
-        let target = given.one_of("target_session_attrs", &["read-write", "primary"])?;
+        let target = parameters.one_of("target_session_attrs", &["read-write", "primary"])?;
         Ok(Self {
             hosts: hosts.split(',').map(host).collect::<Result<_, _>>()?,
             tls,
             schema,
             connect_timeout,
             needs_writes: target.is_some(),
-            allows_fsync_off: given.one_of("allow_fsync_off", &["true", "false"])? == Some("true"),
-            pool_size: given.number("pool_size", 3..=100, 17)?.into(),
-            interval: Duration::from_millis(given.number("interval_ms", 0..=5000, 0)?.into()),
-            place,
+            allows_fsync_off: parameters.one_of("allow_fsync_off", &["true", "false"])?
+                == Some("true"),
+            pool_size: parameters.number("pool_size", 3..=100, 17)?.into(),
+            interval: Duration::from_millis(parameters.number("interval_ms", 0..=5000, 0)?.into()),
+            location,
         })
     }
 }

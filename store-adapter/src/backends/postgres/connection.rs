@@ -17,7 +17,7 @@ use crate::runtime::Env;
 use crate::store::StoreError;
 
 /// The message of an error with its causes.
-pub(super) fn text(error: &Error) -> String {
+pub(super) fn error_text(error: &Error) -> String {
     match (error.as_db_error(), error.source().map(ToString::to_string)) {
         (Some(error), _) => error.message().to_owned(),
         (None, Some(cause)) if cause == "password missing" => {
@@ -33,26 +33,26 @@ pub(super) fn text(error: &Error) -> String {
 
 /// Maps the error of a statement that is safe to retry, or that the server has rejected.
 #[allow(clippy::needless_pass_by_value, reason = "it is passed to map_err")]
-pub(super) fn failed(error: Error) -> StoreError {
+pub(super) fn store_error(error: Error) -> StoreError {
     if error.code() == Some(&SqlState::DISK_FULL) {
         return StoreError::Full {
             path: "PostgreSQL".to_owned(),
         };
     }
-    StoreError::Unavailable(format!("PostgreSQL: {}", text(&error)))
+    StoreError::Unavailable(format!("PostgreSQL: {}", error_text(&error)))
 }
 
 /// Maps the error of a commit. The outcome is unknown if the session was terminated, or if a pooler
 /// lost it, which the pooler reports with SQLSTATE class 08, "connection exception".
-pub(super) fn failed_commit(error: Error) -> StoreError {
+pub(super) fn commit_error(error: Error) -> StoreError {
     let is_rejection = |it: &DbError| {
         it.parsed_severity() == Some(Severity::Error) && !it.code().code().starts_with("08")
     };
     if error.as_db_error().is_some_and(is_rejection) {
-        return failed(error);
+        return store_error(error);
     }
     tracing::debug!(
-        error = text(&error),
+        error = error_text(&error),
         "lost the connection to PostgreSQL during a commit"
     );
     StoreError::Uncertain { fenced: false }
@@ -117,9 +117,9 @@ impl Session {
     }
 
     /// Whether a condition is true. It prepares no statement, so it works through any pooler.
-    pub(super) async fn holds(&self, condition: &str) -> Result<bool, StoreError> {
+    pub(super) async fn is_true(&self, condition: &str) -> Result<bool, StoreError> {
         let sql = format!("SELECT {condition}");
-        let messages = self.client.simple_query(&sql).await.map_err(failed)?;
+        let messages = self.client.simple_query(&sql).await.map_err(store_error)?;
         let is_true = |message: &SimpleQueryMessage| match message {
             SimpleQueryMessage::Row(row) => row.get(0) == Some("t"),
             _ => false,

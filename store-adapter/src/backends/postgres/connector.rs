@@ -12,8 +12,8 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::PostgresConfig;
-use super::connection::{Session, failed, text};
-use crate::runtime::{Env, Told};
+use super::connection::{Session, error_text, store_error};
+use crate::runtime::{Env, LogLimiter};
 use crate::store::StoreError;
 
 /// Applied with `SET`, because poolers reject or drop these as startup options. Sequential scans
@@ -23,17 +23,17 @@ const SETTINGS: &str = "SET synchronous_commit = on; SET lock_timeout = 2000; \
     SET jit = off; SET client_min_messages = warning";
 
 /// How long startup waits for a busy server. It is shorter than the timeout of an engine call.
-const STARTUP: Duration = Duration::from_secs(15);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(15);
 const STARTUP_RETRY: Duration = Duration::from_millis(500);
 
 /// The error when no host accepted a connection.
-struct NoSession {
+struct ConnectError {
     error: StoreError,
     /// Whether at least one host may accept a retry.
-    is_busy: bool,
+    is_retriable: bool,
 }
 
-fn shared_session() -> StoreError {
+fn shared_session_error() -> StoreError {
     let why = "PostgreSQL does not keep this session's settings, as with a pooler in transaction \
                mode; connect directly, or use session mode";
     StoreError::Offline(why.to_owned())
@@ -50,12 +50,12 @@ fn is_read_only(error: &Error) -> bool {
 
 /// Whether the host is unreachable, starting, out of connections, or not yet promoted. rustls
 /// reports a rejected certificate as invalid data.
-fn may_pass(error: &Error) -> bool {
+fn is_retriable(error: &Error) -> bool {
     let busy = [SqlState::CANNOT_CONNECT_NOW, SqlState::TOO_MANY_CONNECTIONS];
-    let lasting = [io::ErrorKind::InvalidData, io::ErrorKind::InvalidInput];
+    let permanent = [io::ErrorKind::InvalidData, io::ErrorKind::InvalidInput];
     error.is_closed()
         || error.code().is_some_and(|it| busy.contains(it))
-        || io_kind(error).is_some_and(|it| !lasting.contains(&it))
+        || io_kind(error).is_some_and(|it| !permanent.contains(&it))
 }
 
 #[derive(Debug)]
@@ -81,7 +81,7 @@ impl Connector {
 
     /// Limits the whole of `work`. The driver's own timeout covers only each TCP connection
     /// attempt.
-    async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, String> {
+    async fn with_timeout<T>(&self, work: impl Future<Output = T>) -> Result<T, String> {
         let limit = self.config.connect_timeout * 2;
         tokio::select! {
             biased;
@@ -94,45 +94,48 @@ impl Connector {
 
     pub(super) async fn open(&self) -> Result<Session, StoreError> {
         let session = self.connect().await.map_err(|it| it.error)?;
-        let configured = self.in_time(self.configure(session)).await;
-        configured.map_err(|late| StoreError::Unavailable(format!("PostgreSQL: {late}")))?
+        let configured = self.with_timeout(self.configure(session)).await;
+        configured.map_err(|timeout| StoreError::Unavailable(format!("PostgreSQL: {timeout}")))?
     }
 
     /// Opens a session, and checks that no pooler shares it with other clients. The check precedes
     /// the settings, because those clients would inherit them.
     pub(super) async fn open_first(&self) -> Result<Session, StoreError> {
-        let session = self.connect_patiently().await?;
+        let session = self.connect_with_retries().await?;
         let mark = "SET fencepost.session = 'own'";
-        session.batch_execute(mark).await.map_err(failed)?;
+        session.batch_execute(mark).await.map_err(store_error)?;
         // A failure is harmless: only a server with one session per client runs out of them here.
         let other = self.connect().await.ok();
         if let Some(other) = &other {
             let mark = "SET fencepost.session = 'other'";
-            other.batch_execute(mark).await.map_err(failed)?;
+            other.batch_execute(mark).await.map_err(store_error)?;
         }
         // Twice, because a pooler may alternate between two sessions.
         for _ in 0..2 {
             let is_marked = "current_setting('fencepost.session', true) = 'own'";
-            if !session.holds(is_marked).await? {
-                return Err(shared_session());
+            if !session.is_true(is_marked).await? {
+                return Err(shared_session_error());
             }
         }
         drop(other);
         self.configure(session).await
     }
 
-    async fn connect_patiently(&self) -> Result<Session, StoreError> {
-        let (clock, mut told) = (&self.env.clock, Told::default());
-        let end = clock.monotonic() + STARTUP;
+    async fn connect_with_retries(&self) -> Result<Session, StoreError> {
+        let (clock, mut log_limiter) = (&self.env.clock, LogLimiter::default());
+        let end = clock.monotonic() + STARTUP_TIMEOUT;
         loop {
-            let NoSession { error, is_busy } = match self.connect().await {
+            let ConnectError {
+                error,
+                is_retriable: can_retry,
+            } = match self.connect().await {
                 Ok(session) => return Ok(session),
                 Err(failure) => failure,
             };
-            if !is_busy || clock.monotonic() >= end {
+            if !can_retry || clock.monotonic() >= end {
                 return Err(error);
             }
-            if told.is_due(clock.monotonic()) {
+            if log_limiter.is_due(clock.monotonic()) {
                 tracing::warn!(%error, "failed to connect to PostgreSQL; retrying");
             }
             clock.sleep(STARTUP_RETRY).await;
@@ -141,8 +144,8 @@ impl Connector {
 
     /// Connects to the first writable host, or else to a read-only one. A broker with several hosts
     /// never falls back, because a read-only host may be a former primary.
-    async fn connect(&self) -> Result<Session, NoSession> {
-        let (config, mut causes, mut is_busy) = (&self.config, Vec::new(), false);
+    async fn connect(&self) -> Result<Session, ConnectError> {
+        let (config, mut causes, mut can_retry) = (&self.config, Vec::new(), false);
         let is_list = config.hosts.len() > 1;
         let is_strict = config.needs_writes || (is_list && self.is_broker.load(Ordering::SeqCst));
         let mut attempts: Vec<_> = (config.hosts.iter().enumerate())
@@ -155,7 +158,7 @@ impl Connector {
             driver.target_session_attrs(target);
             let tls = MakeRustlsConnect::new(config.tls.clone());
             let connecting = Box::pin(Session::connect(&self.env, &driver, tls));
-            let cause = match self.in_time(connecting).await {
+            let cause = match self.with_timeout(connecting).await {
                 Ok(Ok(session)) => {
                     self.last_host.store(host.0, Ordering::Relaxed);
                     return Ok(session);
@@ -167,12 +170,12 @@ impl Connector {
                     continue;
                 }
                 Ok(Err(error)) => {
-                    is_busy |= may_pass(&error);
-                    text(&error)
+                    can_retry |= is_retriable(&error);
+                    error_text(&error)
                 }
-                Err(late) => {
-                    is_busy = true;
-                    late
+                Err(timeout) => {
+                    can_retry = true;
+                    timeout
                 }
             };
             causes.push(if is_list {
@@ -182,30 +185,36 @@ impl Connector {
             });
         }
         let error = StoreError::Unavailable(format!("PostgreSQL: {}", causes.join("; ")));
-        Err(NoSession { error, is_busy })
+        Err(ConnectError {
+            error,
+            is_retriable: can_retry,
+        })
     }
 
     /// Every session is checked, because a failover can put another server behind the same address.
     async fn configure(&self, session: Session) -> Result<Session, StoreError> {
         let schema = &self.config.schema;
         let settings = format!("SET search_path = \"{schema}\"; {SETTINGS}");
-        session.batch_execute(&settings).await.map_err(failed)?;
+        session
+            .batch_execute(&settings)
+            .await
+            .map_err(store_error)?;
         let are_applied = format!(
             "btrim(current_setting('search_path'), '\"') = '{schema}' \
              AND current_setting('synchronous_commit') = 'on'"
         );
-        if !session.holds(&are_applied).await? {
-            return Err(shared_session());
+        if !session.is_true(&are_applied).await? {
+            return Err(shared_session_error());
         }
         if !self.is_broker.load(Ordering::SeqCst) {
             return Ok(session);
         }
-        if !session.holds("NOT pg_is_in_recovery()").await? {
+        if !session.is_true("NOT pg_is_in_recovery()").await? {
             let why = "PostgreSQL is a standby; connect to the primary";
             return Err(StoreError::Unavailable(why.to_owned()));
         }
         let syncs = "current_setting('fsync')::boolean";
-        if !self.config.allows_fsync_off && !session.holds(syncs).await? {
+        if !self.config.allows_fsync_off && !session.is_true(syncs).await? {
             let why = "PostgreSQL runs with fsync=off, so it could lose records; if its storage \
                        is durable without fsync, add allow_fsync_off=true to the URL";
             return Err(StoreError::Offline(why.to_owned()));

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::TryFutureExt as _;
 
 pub use self::config::PostgresConfig;
-use self::connection::{Session, failed};
+use self::connection::{Session, store_error};
 use self::pool::{Pool, Purpose};
 use crate::ids::ShardId;
 use crate::remote::{Claim, Engine, Logs, Round, Row, Span};
@@ -44,11 +44,16 @@ impl Postgres {
         &self.pool.connector.config
     }
 
-    /// Selects the rows of a span. The extra columns, `more`, follow the four that `piece` reads.
-    async fn select(&self, more: &str, span: Span) -> Result<Vec<tokio_postgres::Row>, StoreError> {
+    /// Selects the rows of a span. The extra columns, `extra_columns`, follow the four that `piece`
+    /// reads.
+    async fn select(
+        &self,
+        extra_columns: &str,
+        span: Span,
+    ) -> Result<Vec<tokio_postgres::Row>, StoreError> {
         // `octet_length` does not read the value itself.
         let sql = format!(
-            "SELECT first_offset, last_offset, size, max_timestamp{more} FROM ( \
+            "SELECT first_offset, last_offset, size, max_timestamp{extra_columns} FROM ( \
                  SELECT *, octet_length(bytes)::bigint AS size, \
                      sum(octet_length(bytes)) OVER (ORDER BY last_offset) AS total \
                  FROM batches WHERE shard = $1 AND log = $2 AND last_offset BETWEEN $3 AND $4 \
@@ -58,11 +63,11 @@ impl Postgres {
         let (log, within) = (span.log, span.within);
         let bytes = i64::try_from(span.max_bytes).unwrap_or(i64::MAX);
         let query = async move |client: &mut Session| {
-            let statement = client.prepare_cached(&sql).await.map_err(failed)?;
+            let statement = client.prepare_cached(&sql).await.map_err(store_error)?;
             let rows = client
                 .query(&statement, &[&shard, &log, &from, &to, &bytes, &within])
                 .await;
-            rows.map_err(failed)
+            rows.map_err(store_error)
         };
         self.pool.with(Purpose::Read, query).await
     }
@@ -134,7 +139,11 @@ impl Engine for Postgres {
                 "SELECT round FROM shards WHERE shard = $1",
                 i64::from(shard.0),
             );
-            Ok(it.query_one(sql, &[&shard]).await.map_err(failed)?.get(0))
+            Ok(it
+                .query_one(sql, &[&shard])
+                .await
+                .map_err(store_error)?
+                .get(0))
         };
         Box::pin(self.pool.with(Purpose::Read, work))
     }
@@ -161,7 +170,8 @@ impl Engine for Postgres {
     }
 
     fn sweep(&self, shard: ShardId) -> StoreFuture<'_, bool> {
-        let work = async move |it: &mut Session| sweep(it, shard.0.into()).await.map_err(failed);
+        let work =
+            async move |it: &mut Session| sweep(it, shard.0.into()).await.map_err(store_error);
         Box::pin(self.pool.with(Purpose::Sweep, work))
     }
 

@@ -10,13 +10,13 @@ use tokio::sync::{Notify, Semaphore};
 use super::PostgresConfig;
 use super::connection::Session;
 use super::connector::Connector;
-use crate::runtime::Told;
+use crate::runtime::LogLimiter;
 use crate::store::StoreError;
 
 /// A session is closed after this long without use. Sweeps keep one open.
-const IDLE_MAX: Duration = Duration::from_secs(4);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The delay after a failure to open another session while some are in use.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Each purpose has its own share of the pool, so that neither reads nor sweeps delay a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,21 +29,24 @@ pub(super) enum Purpose {
 #[derive(Debug, Default)]
 struct State {
     /// A session reserved for writes. It is never closed for being idle.
-    kept: Option<Session>,
+    reserved: Option<Session>,
     /// The idle sessions, each with the time of its last use; the most recent is last.
     idle: Vec<(Session, Duration)>,
     in_use: usize,
     is_opening: bool,
     /// When and why the last attempt to open a session failed.
     failure: Option<(Duration, StoreError)>,
-    shortage: Told,
+    log_limiter: LogLimiter,
 }
 
 impl State {
     fn take(&mut self, purpose: Purpose) -> Option<Session> {
-        let kept = self.kept.take_if(|_| purpose == Purpose::Write);
+        let reserved = self.reserved.take_if(|_| purpose == Purpose::Write);
         let idle = std::iter::from_fn(|| Some(self.idle.pop()?.0));
-        let session = kept.into_iter().chain(idle).find(|it| !it.is_closed())?;
+        let session = reserved
+            .into_iter()
+            .chain(idle)
+            .find(|it| !it.is_closed())?;
         self.in_use += 1;
         Some(session)
     }
@@ -53,7 +56,7 @@ impl State {
 pub(super) struct Pool {
     pub(super) connector: Connector,
     /// The session limit of each [`Purpose`]. The limits add up to the pool's size.
-    shares: [Semaphore; 3],
+    quotas: [Semaphore; 3],
     state: Mutex<State>,
     changed: Notify,
 }
@@ -74,7 +77,7 @@ impl Pool {
         let (size, reads) = (config.pool_size, (config.pool_size - 1) / 2);
         Self {
             connector: Connector::new(config),
-            shares: [size - reads - 1, reads, 1].map(Semaphore::new),
+            quotas: [size - reads - 1, reads, 1].map(Semaphore::new),
             state: Mutex::default(),
             changed: Notify::new(),
         }
@@ -105,7 +108,7 @@ impl Pool {
                 state.idle.push((session, now));
             }
             Err(error) => {
-                if state.in_use > 0 && state.shortage.is_due(now) {
+                if state.in_use > 0 && state.log_limiter.is_due(now) {
                     tracing::warn!(%error, "failed to open another connection to PostgreSQL");
                 }
                 state.failure = Some((now, error));
@@ -120,7 +123,7 @@ impl Pool {
         let (env, began) = (&self.connector.env, self.now());
         loop {
             let changed = self.changed.notified();
-            let opens = {
+            let should_open = {
                 let mut state = self.state.lock();
                 if let Some(session) = state.take(purpose) {
                     return Ok(session);
@@ -129,19 +132,19 @@ impl Pool {
                     Some((at, error)) if state.in_use == 0 && *at > began => {
                         return Err(error.clone());
                     }
-                    Some((at, _)) if state.in_use > 0 => self.now() >= *at + RETRY,
+                    Some((at, _)) if state.in_use > 0 => self.now() >= *at + RETRY_INTERVAL,
                     _ => true,
                 };
                 is_due && !std::mem::replace(&mut state.is_opening, true)
             };
-            if opens {
+            if should_open {
                 let task = Box::pin(Arc::clone(self).open());
                 drop(env.runtime.spawn("postgres-connect", task));
             }
             tokio::select! {
                 biased;
                 () = changed => {}
-                () = env.clock.sleep(RETRY) => {}
+                () = env.clock.sleep(RETRY_INTERVAL) => {}
             }
         }
     }
@@ -153,13 +156,13 @@ impl Pool {
         purpose: Purpose,
         work: impl AsyncFnOnce(&mut Session) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        let _share = self.shares[purpose as usize].acquire().await;
+        let _permit = self.quotas[purpose as usize].acquire().await;
         let (mut session, _in_use) = (self.take(purpose).await?, InUse(self));
         let outcome = work(&mut session).await?;
         let (mut state, now) = (self.state.lock(), self.now());
-        state.idle.retain(|(_, used)| now < *used + IDLE_MAX);
-        if purpose == Purpose::Write && state.kept.is_none() {
-            state.kept = Some(session);
+        state.idle.retain(|(_, used)| now < *used + IDLE_TIMEOUT);
+        if purpose == Purpose::Write && state.reserved.is_none() {
+            state.reserved = Some(session);
         } else {
             state.idle.push((session, now));
         }

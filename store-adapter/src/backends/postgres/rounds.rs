@@ -8,7 +8,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Transaction};
 use uuid::Uuid;
 
-use super::connection::{Session, failed, failed_commit};
+use super::connection::{Session, commit_error, store_error};
 use super::piece;
 use crate::ids::{LeaderEpoch, LogId};
 use crate::record::batch::BatchHeader;
@@ -17,7 +17,7 @@ use crate::remote::{Change, Claim, Head, Logs, RECOVERY_ADVICE, Round, Row};
 use crate::store::{Bounds, Piece, StoreError};
 
 /// The shard and the two parts of the owner epoch, as SQL parameters.
-fn numbers(claim: Claim) -> [i64; 3] {
+fn claim_params(claim: Claim) -> [i64; 3] {
     let instance = i64::try_from(claim.owner.instance).unwrap_or(i64::MAX);
     [
         claim.shard.0.into(),
@@ -37,9 +37,9 @@ async fn unblock(client: &Session, claim: Claim) -> Result<(), StoreError> {
     let sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity, shards \
                WHERE shard = $1 AND (owner_assignment, owner_instance) <= ($2, $3) \
                AND backend_xid = shards.xmax AND pid <> pg_backend_pid()";
-    let [shard, assignment, instance] = numbers(claim);
+    let [shard, assignment, instance] = claim_params(claim);
     let ended = client.execute(sql, &[&shard, &assignment, &instance]).await;
-    if ended.map_err(failed)? > 0 {
+    if ended.map_err(store_error)? > 0 {
         tracing::warn!(
             shard,
             "terminated a PostgreSQL session that blocked the shard"
@@ -58,11 +58,11 @@ pub(super) async fn claim(client: &mut Session, claim: Claim) -> Result<(i64, Lo
     while claimed.is_ok() && client.take_unreplicated() {
         claimed = try_claim(client, claim).await;
     }
-    claimed.map_err(failed)?.ok_or(StoreError::Fenced)
+    claimed.map_err(store_error)?.ok_or(StoreError::Fenced)
 }
 
 async fn try_claim(client: &mut Session, claim: Claim) -> Result<Option<(i64, Logs)>, Error> {
-    let [shard, assignment, instance] = numbers(claim);
+    let [shard, assignment, instance] = claim_params(claim);
     // Insert the row in a separate transaction: `unblock` cannot see an uncommitted row.
     let create = "INSERT INTO shards SELECT $1, 0, 0, $2, 0 \
                   WHERE NOT EXISTS (SELECT FROM shards WHERE shard = $1) ON CONFLICT DO NOTHING";
@@ -91,17 +91,17 @@ pub(super) async fn logs(txn: &Transaction<'_>, shard: i64) -> Result<Logs, Erro
     let sql = "SELECT log, topic_id, partition, topic, epoch, last_epoch, start_offset, end_offset \
                FROM logs WHERE shard = $1 AND NOT deleted";
     let logs = txn.query(sql, &[&shard]).await?.into_iter().map(|row| {
-        let small = |column| {
+        let get_u32 = |column| {
             row.get::<_, Option<i64>>(column)
                 .and_then(|it| it.try_into().ok())
         };
         let id = LogId {
             topic: row.get(1),
-            partition: small(2).unwrap_or(u32::MAX),
+            partition: get_u32(2).unwrap_or(u32::MAX),
         };
         let head = Head {
-            epoch: small(4).map(LeaderEpoch),
-            last_epoch: small(5).map(LeaderEpoch),
+            epoch: get_u32(4).map(LeaderEpoch),
+            last_epoch: get_u32(5).map(LeaderEpoch),
             bounds: Bounds {
                 start: row.get(6),
                 end: row.get(7),
@@ -115,7 +115,7 @@ pub(super) async fn logs(txn: &Transaction<'_>, shard: i64) -> Result<Logs, Erro
 }
 
 /// The producer ID of a batch, and its kind for the `outcomes` view.
-fn describe(row: &Row) -> (i64, &'static str) {
+fn producer_and_kind(row: &Row) -> (i64, &'static str) {
     let Ok(header) = BatchHeader::read(&row.bytes) else {
         return (-1, "other");
     };
@@ -139,16 +139,19 @@ where
 }
 
 /// The items of all changes, each with the number of its log.
-fn each<'a, T>(round: &'a Round, items: fn(&Change) -> &Vec<T>) -> Vec<(i64, &'a T)> {
-    let of = |change: &'a Change| items(change).iter().map(|it| (change.head.number, it));
-    round.changes.iter().flat_map(of).collect()
+fn items_by_log<'a, T>(round: &'a Round, items: fn(&Change) -> &Vec<T>) -> Vec<(i64, &'a T)> {
+    let with_log = |change: &'a Change| items(change).iter().map(|it| (change.head.number, it));
+    round.changes.iter().flat_map(with_log).collect()
 }
 
 /// The parameters of `round.sql`.
 fn parameters(round: &Round) -> Vec<Parameter<'_>> {
     let heads: Vec<&Head> = round.changes.iter().map(|it| &it.head).collect();
-    let (parts, rows) = (each(round, |it| &it.parts), each(round, |it| &it.rows));
-    let kinds: Vec<_> = rows.iter().map(|it| describe(it.1)).collect();
+    let (parts, rows) = (
+        items_by_log(round, |it| &it.parts),
+        items_by_log(round, |it| &it.rows),
+    );
+    let kinds: Vec<_> = rows.iter().map(|it| producer_and_kind(it.1)).collect();
     let epoch = |epoch: Option<LeaderEpoch>| epoch.map(|it| i64::from(it.0));
     let mut all: Vec<Parameter<'_>> = vec![
         Box::new(i64::from(round.claim.shard.0)),
@@ -201,7 +204,7 @@ async fn apply(client: &Session, round: &Round) -> Result<(), StoreError> {
         LazyLock::new(|| [include_str!("round.sql"), include_str!("clear.sql"), END].concat());
     let clears = round.changes.iter().any(|it| it.cleared.is_some());
     let statement = client.prepare_cached(if clears { &CLEARING } else { &PLAIN });
-    let statement = statement.await.map_err(failed)?;
+    let statement = statement.await.map_err(store_error)?;
     let owned = parameters(round);
     let values: Vec<_> = owned
         .iter()
@@ -213,17 +216,17 @@ async fn apply(client: &Session, round: &Round) -> Result<(), StoreError> {
         unblock(client, round.claim).await?;
         applied = client.execute(&statement, &values).await;
     }
-    if applied.map_err(failed_commit)? == 1 {
+    if applied.map_err(commit_error)? == 1 {
         return Ok(());
     }
     // An update waits for synchronous replication. A select could see an unreplicated commit.
     let inspect = "UPDATE shards SET round = round WHERE shard = $1 \
                    RETURNING token, round, (owner_assignment, owner_instance) >= ($2, $3)";
-    let [shard, assignment, instance] = numbers(round.claim);
+    let [shard, assignment, instance] = claim_params(round.claim);
     let stored = client
         .query(inspect, &[&shard, &assignment, &instance])
         .await;
-    let stored = stored.map_err(failed)?;
+    let stored = stored.map_err(store_error)?;
     let stored = stored
         .first()
         .map(|it| (it.get::<_, Uuid>(0), it.get::<_, i64>(1), it.get(2)));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::counts::Counts;
+use super::counts::CommitCounts;
 use super::log::{Cache, Log};
 use super::{Claim, Engine, Logs, Round, Row, Span};
 use crate::ids::{LogId, ShardId};
@@ -14,9 +14,9 @@ use crate::runtime::Env;
 use crate::store::registry::Registry;
 use crate::store::{Piece, Requests, StoreError};
 
-const CALL_MAX: Duration = Duration::from_secs(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long startup retries transient errors: once for attaching, and again for the first claims.
-const STARTUP: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent reads from the engine.
@@ -38,10 +38,10 @@ pub(super) struct Core {
     pub(super) logs: Registry<Log>,
     pub(super) cache: Cache,
     pub(super) calls: Requests,
-    pub(super) counts: OnceLock<Counts>,
+    pub(super) counts: OnceLock<CommitCounts>,
     reads: Semaphore,
     /// After this time a claim is tried only once, because a running broker retries it itself.
-    startup_ends: Mutex<Duration>,
+    startup_deadline: Mutex<Duration>,
 }
 
 impl Core {
@@ -54,7 +54,7 @@ impl Core {
             calls: Requests::default(),
             counts: OnceLock::new(),
             reads: Semaphore::new(READS_MAX),
-            startup_ends: Mutex::default(),
+            startup_deadline: Mutex::default(),
         }
     }
 
@@ -75,13 +75,13 @@ impl Core {
         let (clock, call) = (&self.env.clock, call(Arc::clone(&self.engine)));
         let is_unlimited = matches!(name, "attach" | "claim" | "commit" | "sweep")
             && self.engine.limits_requests();
-        let (began, late) = (clock.monotonic(), clock.sleep(CALL_MAX));
+        let (began, timeout) = (clock.monotonic(), clock.sleep(CALL_TIMEOUT));
         let (mut reply, outcome) = oneshot::channel();
         let task = async move {
             tokio::select! {
                 biased;
                 outcome = call => drop(reply.send(outcome)),
-                () = late, if !is_unlimited => {}
+                () = timeout, if !is_unlimited => {}
                 () = reply.closed(), if is_unlimited => {}
             }
         };
@@ -96,54 +96,54 @@ impl Core {
     }
 
     /// Like `attempt`, for a call that is safe to retry: a timeout returns `Unavailable`.
-    async fn ask<T: Send + 'static, F>(
+    async fn call_idempotent<T: Send + 'static, F>(
         &self,
-        counted: (&'static str, impl FnOnce(&T) -> u64),
+        metric: (&'static str, impl FnOnce(&T) -> u64),
         call: impl FnOnce(Arc<dyn Engine>) -> F,
     ) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
-        match self.attempt(counted, call).await {
+        match self.attempt(metric, call).await {
             Err(StoreError::Uncertain { .. }) => Err(no_response()),
             outcome => outcome,
         }
     }
 
     fn extend_startup(&self) {
-        *self.startup_ends.lock() = self.env.clock.monotonic() + STARTUP;
+        *self.startup_deadline.lock() = self.env.clock.monotonic() + STARTUP_TIMEOUT;
     }
 
     /// Retries a call after transient errors, until the startup deadline.
-    async fn persist<T, F>(&self, call: impl Fn() -> F) -> Result<T, StoreError>
+    async fn retry_during_startup<T, F>(&self, call: impl Fn() -> F) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        let (clock, mut pause) = (&self.env.clock, RETRY_MIN);
+        let (clock, mut backoff) = (&self.env.clock, RETRY_MIN);
         loop {
             let error = match call().await {
                 Err(error) if error == no_response() || self.engine.is_transient(&error) => error,
                 outcome => return outcome,
             };
-            if clock.monotonic() + pause >= *self.startup_ends.lock() {
+            if clock.monotonic() + backoff >= *self.startup_deadline.lock() {
                 return Err(error);
             }
             tracing::warn!(%error, "failed to open the store; retrying");
-            clock.sleep(pause).await;
-            pause = RETRY_MAX.min(2 * pause);
+            clock.sleep(backoff).await;
+            backoff = RETRY_MAX.min(2 * backoff);
         }
     }
 
     pub(super) async fn attach(&self, id: String) -> Result<(), StoreError> {
         let attach = || {
             let id = id.clone();
-            self.ask(
+            self.call_idempotent(
                 ("attach", |(): &_| 0),
                 |it| async move { it.attach(&id).await },
             )
         };
         self.extend_startup();
-        self.persist(attach).await?;
+        self.retry_during_startup(attach).await?;
         self.extend_startup();
         Ok(())
     }
@@ -158,17 +158,18 @@ impl Core {
             async { outcome.await.map_err(|_| no_response())? }
         };
         self.extend_startup();
-        self.persist(inspect).await
+        self.retry_during_startup(inspect).await
     }
 
     pub(super) async fn last_round(&self, shard: ShardId) -> Result<i64, StoreError> {
         let call = |it: Arc<dyn Engine>| async move { it.last_round(shard).await };
-        self.ask(("inspect", |_: &_| 0), call).await
+        self.call_idempotent(("inspect", |_: &_| 0), call).await
     }
 
     pub(super) async fn claim(&self, claim: Claim) -> Result<(i64, Logs), StoreError> {
         let call = move |it: Arc<dyn Engine>| async move { it.claim(claim).await };
-        self.persist(|| self.ask(("claim", |_: &_| 0), call)).await
+        self.retry_during_startup(|| self.call_idempotent(("claim", |_: &_| 0), call))
+            .await
     }
 
     pub(super) async fn commit(&self, round: Arc<Round>) -> Result<(), StoreError> {
@@ -185,7 +186,7 @@ impl Core {
     }
 
     pub(super) async fn sweep(&self, shard: ShardId) -> Result<bool, StoreError> {
-        self.ask(
+        self.call_idempotent(
             ("sweep", |_: &_| 0),
             |it| async move { it.sweep(shard).await },
         )
@@ -193,8 +194,8 @@ impl Core {
     }
 
     pub(super) async fn locate(&self, span: Span) -> Result<Vec<Piece>, StoreError> {
-        let _place = self.reads.acquire().await;
-        self.ask(
+        let _permit = self.reads.acquire().await;
+        self.call_idempotent(
             ("locate", |_: &_| 0),
             |it| async move { it.locate(span).await },
         )
@@ -202,9 +203,9 @@ impl Core {
     }
 
     pub(super) async fn fetch(&self, span: Span) -> Result<Vec<Row>, StoreError> {
-        let _place = self.reads.acquire().await;
-        let counted = ("fetch", |rows: &Vec<Row>| bytes(rows));
-        self.ask(counted, |it| async move { it.fetch(span).await })
+        let _permit = self.reads.acquire().await;
+        let metric = ("fetch", |rows: &Vec<Row>| bytes(rows));
+        self.call_idempotent(metric, |it| async move { it.fetch(span).await })
             .await
     }
 }

@@ -15,15 +15,15 @@ use tokio::sync::{mpsc, oneshot};
 use super::Claim;
 use crate::ids::{OwnerEpoch, ShardId};
 use crate::journal::{owned_error, volume_error};
-use crate::runtime::{Env, Told};
+use crate::runtime::{Env, LogLimiter};
 use crate::store::StoreError;
 use crate::volume::owned::{Area, OwnedError, OwnedFiles};
-use crate::volume::sum::{check_sum, with_sum};
+use crate::volume::sum::{verify_checksum, with_checksum};
 use crate::volume::{Volume, VolumeError, VolumeFile, VolumePath};
 
 /// Commits between two syncs of the file.
 const SYNC_EVERY: i64 = 256;
-const FILE_MAX: u64 = 4096;
+const FILE_BYTES_MAX: u64 = 4096;
 /// The advice for an operator whose store and volume disagree.
 pub const RECOVERY_ADVICE: &str = "restore both from the same moment, or stop all brokers and run \
                                    `fencepost store recover`";
@@ -48,7 +48,9 @@ impl Count {
     /// The encoding has a fixed length, so that the file can be overwritten in place.
     fn encode(self) -> Bytes {
         let (acknowledged, limit) = (self.acknowledged, self.limit);
-        with_sum(format!(r#"{{"acknowledged":{acknowledged:19},"limit":{limit:19}}}"#).as_bytes())
+        with_checksum(
+            format!(r#"{{"acknowledged":{acknowledged:19},"limit":{limit:19}}}"#).as_bytes(),
+        )
     }
 
     fn disagreement(self, stored: i64) -> Option<String> {
@@ -74,11 +76,11 @@ type Update = (Option<i64>, Reply);
 
 /// The count files of the open shards, each with a thread that writes it.
 #[derive(Debug)]
-pub(super) struct Counts {
+pub(super) struct CommitCounts {
     env: Env,
     volume: Arc<dyn Volume>,
     writers: Mutex<BTreeMap<ShardId, mpsc::UnboundedSender<Update>>>,
-    warned: Mutex<Told>,
+    log_limiter: Mutex<LogLimiter>,
 }
 
 fn root() -> VolumePath {
@@ -121,13 +123,13 @@ pub async fn forget_commit_counts(volume: &dyn Volume) -> Result<(), StoreError>
     Ok(())
 }
 
-impl Counts {
+impl CommitCounts {
     pub(super) fn new(env: Env, volume: Arc<dyn Volume>) -> Self {
         Self {
             env,
             volume,
             writers: Mutex::default(),
-            warned: Mutex::default(),
+            log_limiter: Mutex::default(),
         }
     }
 
@@ -140,7 +142,7 @@ impl Counts {
             let file = take_over(&owned, claim, stored).await;
             drop(opened.send(file.as_ref().map(drop).map_err(Clone::clone)));
             if let Ok(file) = file {
-                keep(&*file, stored, updates).await;
+                run_writer(&*file, stored, updates).await;
             }
         };
         drop(self.env.runtime.spawn_io("commit-count", Box::pin(task)));
@@ -151,10 +153,10 @@ impl Counts {
 
     /// Copies the count to the file of an owner that the store has fenced. If the cause is an
     /// outdated volume, later owners would otherwise mistake this one for a release without counts.
-    pub(super) async fn pass_on(&self, claim: Claim) {
+    pub(super) async fn carry_forward(&self, claim: Claim) {
         let owned = self.owned();
         let task = async move {
-            if let Ok((file, _, Some(count))) = survey(&owned, claim).await {
+            if let Ok((file, _, Some(count))) = create_and_scan(&owned, claim).await {
                 // On failure, the next attempt to open the shard retries the write.
                 (file.write_at(0, &[count.encode()]).await).unwrap_or_default();
             }
@@ -189,7 +191,7 @@ impl Counts {
     /// retried and not acknowledged.
     pub(super) async fn commit(&self, shard: ShardId, number: i64) -> Result<(), StoreError> {
         self.record(shard, Some(number)).await.map_err(|error| {
-            if self.warned.lock().is_due(self.env.clock.monotonic()) {
+            if self.log_limiter.lock().is_due(self.env.clock.monotonic()) {
                 let shard = shard.0;
                 tracing::warn!(shard, %error, "failed to count a commit in the data directory");
             }
@@ -215,7 +217,11 @@ fn stopped() -> StoreError {
     StoreError::Unavailable("the thread that counts commits has stopped".to_owned())
 }
 
-async fn keep(file: &dyn VolumeFile, stored: i64, mut updates: mpsc::UnboundedReceiver<Update>) {
+async fn run_writer(
+    file: &dyn VolumeFile,
+    stored: i64,
+    mut updates: mpsc::UnboundedReceiver<Update>,
+) {
     let (mut last, mut synced) = (stored, stored);
     while let Some((commit, reply)) = updates.recv().await {
         last = commit.unwrap_or(last);
@@ -240,14 +246,14 @@ async fn keep(file: &dyn VolumeFile, stored: i64, mut updates: mpsc::UnboundedRe
 async fn read(volume: &dyn Volume, path: &VolumePath) -> Result<Option<Count>, StoreError> {
     // The first read may overlap the last write of a fenced owner.
     for _ in 0..2 {
-        let bytes = match volume.read(path, FILE_MAX).await {
+        let bytes = match volume.read(path, FILE_BYTES_MAX).await {
             Err(error) if error.is_not_found() => return Ok(None),
             bytes => bytes.map_err(|error| volume_error(&error))?,
         };
         if bytes.iter().all(|byte| *byte == 0) {
             return Ok(None);
         }
-        if let (Ok(()), Ok(count)) = (check_sum(&bytes), serde_json::from_slice(&bytes)) {
+        if let (Ok(()), Ok(count)) = (verify_checksum(&bytes), serde_json::from_slice(&bytes)) {
             return Ok(Some(count));
         }
     }
@@ -279,7 +285,7 @@ async fn newest(
 }
 
 /// Creates the owner's file. Also returns the files of all owners, and the newest count.
-async fn survey(
+async fn create_and_scan(
     owned: &OwnedFiles,
     claim: Claim,
 ) -> Result<(Arc<dyn VolumeFile>, Files, Option<Count>), StoreError> {
@@ -314,7 +320,7 @@ async fn take_over(
     stored: i64,
 ) -> Result<Arc<dyn VolumeFile>, StoreError> {
     let (volume, failed) = (owned.volume(), |error| volume_error(&error));
-    let (file, files, found) = survey(owned, claim).await?;
+    let (file, files, found) = create_and_scan(owned, claim).await?;
     let rejected = found.and_then(|count| Some((count, count.disagreement(stored)?)));
     let count = rejected.as_ref().map(|it| it.0);
     let count = count.unwrap_or(Count::new(stored, false));
@@ -341,7 +347,7 @@ mod tests {
     use super::*;
     use crate::ids::BrokerId;
     use crate::volume::MemoryVolume;
-    use crate::volume::owned::PresentOwner;
+    use crate::volume::owned::CurrentOwner;
 
     const SHARD: ShardId = ShardId(0);
 
@@ -353,14 +359,18 @@ mod tests {
         }
     }
 
-    async fn open(volume: &Arc<dyn Volume>, owner: &str, stored: i64) -> Result<Counts, String> {
-        let counts = Counts::new(Env::real(), Arc::clone(volume));
+    async fn open(
+        volume: &Arc<dyn Volume>,
+        owner: &str,
+        stored: i64,
+    ) -> Result<CommitCounts, String> {
+        let counts = CommitCounts::new(Env::real(), Arc::clone(volume));
         let opened = counts.open(claim(owner), stored).await;
         opened.map(|()| counts).map_err(|error| error.to_string())
     }
 
     /// A volume on which owner 1.1 has counted commit 10.
-    async fn counted(is_closed: bool) -> Arc<dyn Volume> {
+    async fn volume_at_commit_10(is_closed: bool) -> Arc<dyn Volume> {
         let volume: Arc<dyn Volume> = Arc::new(MemoryVolume::new());
         let counts = open(&volume, "1.1", 9).await.unwrap();
         counts.record(SHARD, Some(10)).await.unwrap();
@@ -371,7 +381,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_store_must_lie_between_the_count_and_its_limit() {
+    async fn last_commit_must_be_between_count_and_limit() {
         for (is_closed, owner, stored, error) in [
             (false, "1.2", 9, Some("lost acknowledged writes")),
             (false, "5.1", 9, Some("lost acknowledged writes")),
@@ -383,16 +393,18 @@ mod tests {
             // The owner in between may have run a release without counts.
             (true, "3.1", 12, None),
         ] {
-            let found = open(&counted(is_closed).await, owner, stored).await.err();
+            let found = open(&volume_at_commit_10(is_closed).await, owner, stored)
+                .await
+                .err();
             assert_eq!(found.is_some(), error.is_some(), "{stored}: {found:?}");
             assert!(found.zip(error).is_none_or(|(it, part)| it.contains(part)));
         }
     }
 
     #[tokio::test]
-    async fn a_disagreement_survives_takeovers_until_it_is_forgotten() {
+    async fn mismatch_survives_takeovers_until_counts_are_removed() {
         for stored in [9, 12] {
-            let volume = counted(true).await;
+            let volume = volume_at_commit_10(true).await;
             for owner in ["1.2", "2.1", "3.1", "4.1"] {
                 assert!(open(&volume, owner, stored).await.is_err(), "{owner}");
             }
@@ -402,20 +414,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_outdated_volume_is_noticed_when_its_epochs_overtake_the_stores() {
-        let volume = counted(true).await;
-        let counts = Counts::new(Env::real(), Arc::clone(&volume));
+    async fn outdated_volume_is_detected_after_its_epochs_catch_up() {
+        let volume = volume_at_commit_10(true).await;
+        let counts = CommitCounts::new(Env::real(), Arc::clone(&volume));
         for fenced in ["2.1", "3.1", "4.1"] {
-            counts.pass_on(claim(fenced)).await;
+            counts.carry_forward(claim(fenced)).await;
         }
         let error = open(&volume, "5.1", 500).await.unwrap_err();
         assert!(error.contains("older than the store"), "{error}");
     }
 
     #[tokio::test]
-    async fn a_rollback_to_a_release_without_counts_is_no_disagreement() {
-        let volume = counted(true).await;
-        let older = PresentOwner {
+    async fn rollback_to_release_without_counts_is_accepted() {
+        let volume = volume_at_commit_10(true).await;
+        let older = CurrentOwner {
             epoch: "1.2".parse().unwrap(),
             broker: BrokerId(0),
             instance: 2,
@@ -426,8 +438,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_replaced_owner_neither_lowers_the_count_nor_reports_a_loss() {
-        let volume = counted(false).await;
+    async fn fenced_owner_neither_lowers_count_nor_reports_loss() {
+        let volume = volume_at_commit_10(false).await;
         let old = open(&volume, "2.1", 10).await.unwrap();
         let new = open(&volume, "4.1", 11).await.unwrap();
         new.record(SHARD, Some(12)).await.unwrap();

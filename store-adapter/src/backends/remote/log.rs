@@ -98,8 +98,11 @@ impl Log {
     pub(super) fn span_from(&self, from: i64, max_bytes: u64) -> Option<Span> {
         let parts = self.parts(from, |_, _| false);
         // Most of the first part may be before `from`.
-        let enough = max_bytes.saturating_add(parts.first()?.bytes);
-        let last = self.parts(from, |taken, _| taken < enough).last()?.last;
+        let target_bytes = max_bytes.saturating_add(parts.first()?.bytes);
+        let last = self
+            .parts(from, |taken, _| taken < target_bytes)
+            .last()?
+            .last;
         Some(self.span(from..=last, max_bytes))
     }
 
@@ -134,7 +137,7 @@ impl Log {
     }
 
     /// The first part from `from` on whose maximum timestamp is at least `timestamp_ms`.
-    pub(super) fn part_reaching(&self, from: i64, timestamp_ms: i64) -> Option<Piece> {
+    pub(super) fn first_part_by_time(&self, from: i64, timestamp_ms: i64) -> Option<Piece> {
         let parts = &self.state.lock().parts;
         let mut rest = parts.range(parts.partition_point(|it| it.last < from)..);
         rest.find(|it| it.max_timestamp >= timestamp_ms).copied()

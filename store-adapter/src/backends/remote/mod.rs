@@ -7,15 +7,15 @@
 //! *parts*: summaries of consecutive rows (`log`).
 
 mod calls;
+mod compaction;
 mod counts;
-mod draft;
 mod engine;
 #[cfg(any(feature = "postgres", feature = "s3"))]
 mod identity;
 mod log;
+mod plan;
 mod read;
 mod shard;
-mod sift;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -26,19 +26,20 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use self::calls::Core;
-use self::counts::Counts;
+use self::counts::CommitCounts;
 pub use self::counts::{RECOVERY_ADVICE, forget_commit_counts};
-use self::draft::Command;
 pub use self::engine::{Change, Claim, Engine, Head, Logs, Round, Row, Span};
 #[cfg(any(feature = "postgres", feature = "s3"))]
 pub(crate) use self::identity::{check_identity, not_found};
 use self::log::Log;
+use self::plan::Command;
 use self::shard::Shard;
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
 use crate::store::{
     AtomicScope, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op, Piece,
-    Requests, Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, Wanted,
+    ReadParams, Requests, Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture,
+    StoredBatch,
 };
 use crate::volume::Volume;
 
@@ -52,9 +53,9 @@ pub struct RemoteStore {
     /// Why these shards failed to open.
     failures: Mutex<BTreeMap<ShardId, StoreError>>,
     /// Held while a shard is opened or closed.
-    opening: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>>,
+    shard_locks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>>,
     /// Held during a compaction, so that no other compaction changes the rows that it has read.
-    sifting: tokio::sync::Mutex<()>,
+    compaction_lock: tokio::sync::Mutex<()>,
 }
 
 impl RemoteStore {
@@ -64,15 +65,15 @@ impl RemoteStore {
             core: Arc::new(Core::new(env, Arc::new(engine))),
             shards: Mutex::default(),
             failures: Mutex::default(),
-            opening: Mutex::default(),
-            sifting: tokio::sync::Mutex::default(),
+            shard_locks: Mutex::default(),
+            compaction_lock: tokio::sync::Mutex::default(),
         }
     }
 
     /// Also counts the commits on the brokers' volume. A shard then fails to open if the store or
     /// the volume was rolled back.
     pub fn counted_on(self, volume: Arc<dyn Volume>) -> Self {
-        (self.core.counts).get_or_init(|| Counts::new(self.core.env.clone(), volume));
+        (self.core.counts).get_or_init(|| CommitCounts::new(self.core.env.clone(), volume));
         self
     }
 
@@ -107,7 +108,7 @@ impl RemoteStore {
         for shard in stored {
             rounds.insert(*shard, self.core.last_round(*shard).await?);
         }
-        let counts = Counts::new(self.core.env.clone(), Arc::clone(volume));
+        let counts = CommitCounts::new(self.core.env.clone(), Arc::clone(volume));
         counts.compare(&rounds).await
     }
 
@@ -123,13 +124,13 @@ impl RemoteStore {
         self.shards.lock().values().cloned().collect()
     }
 
-    async fn turn(&self, id: ShardId) -> tokio::sync::OwnedMutexGuard<()> {
-        let turn = Arc::clone(self.opening.lock().entry(id).or_default());
-        turn.lock_owned().await
+    async fn lock_shard(&self, id: ShardId) -> tokio::sync::OwnedMutexGuard<()> {
+        let lock = Arc::clone(self.shard_locks.lock().entry(id).or_default());
+        lock.lock_owned().await
     }
 
     async fn open(&self, id: ShardId, owner: OwnerEpoch) -> Result<(), StoreError> {
-        let _turn = self.turn(id).await;
+        let _guard = self.lock_shard(id).await;
         // An open shard recovers from an outage by itself, and keeps its claim.
         if let Some(shard) = self.shard(id).ok().filter(|it| it.claim.owner >= owner) {
             let is_current = shard.claim.owner == owner;
@@ -139,7 +140,7 @@ impl RemoteStore {
                 Err(StoreError::Fenced)
             };
         }
-        self.forget(id).await;
+        self.close_and_release(id).await;
         let claim = Claim {
             shard: id,
             owner,
@@ -161,7 +162,7 @@ impl RemoteStore {
                 claimed = (counted.inspect_err(|_| self.core.engine.release(claim))).and(claimed);
             }
             (Some(counts), Err(StoreError::Fenced)) => {
-                counts.pass_on(claim).await;
+                counts.carry_forward(claim).await;
                 cause = Some(StoreError::Offline(format!(
                     "the shard has had a later owner; if this persists, the data directory is \
                      older than the store: {RECOVERY_ADVICE}"
@@ -176,7 +177,7 @@ impl RemoteStore {
         claimed
     }
 
-    async fn forget(&self, id: ShardId) {
+    async fn close_and_release(&self, id: ShardId) {
         if let Ok(shard) = self.shard(id) {
             shard.close().await;
             self.shards.lock().remove(&id);
@@ -201,7 +202,7 @@ impl RemoteStore {
                 return Err(StoreError::Unsupported("an atomic write across shards"));
             }
         }
-        Ok(shard.send(Command::Group(ops)))
+        Ok(shard.send(Command::Write(ops)))
     }
 }
 
@@ -239,8 +240,8 @@ impl LogStore for RemoteStore {
 
     fn close_shard(&self, shard: ShardId) -> StoreFuture<'_, ()> {
         Box::pin(async move {
-            let _turn = self.turn(shard).await;
-            self.forget(shard).await;
+            let _guard = self.lock_shard(shard).await;
+            self.close_and_release(shard).await;
             self.failures.lock().remove(&shard);
             Ok(())
         })
@@ -297,7 +298,7 @@ impl LogStore for RemoteStore {
         let within = true;
         Box::pin(self.core.read(
             id,
-            Wanted {
+            ReadParams {
                 from,
                 max_bytes,
                 upto,
@@ -316,7 +317,7 @@ impl LogStore for RemoteStore {
         let within = false;
         Box::pin(self.core.read(
             id,
-            Wanted {
+            ReadParams {
                 from,
                 max_bytes,
                 upto,
@@ -347,7 +348,7 @@ impl LogStore for RemoteStore {
 
     fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
         Box::pin(async move {
-            let _turn = self.sifting.lock().await;
+            let _guard = self.compaction_lock.lock().await;
             self.core.rewrite(&rewrite).await
         })
     }

@@ -5,14 +5,14 @@ use super::{Core, Row, Span};
 use crate::ids::LogId;
 use crate::record::batch::{Batch, BatchHeader};
 use crate::store::registry::Registered as _;
-use crate::store::{Piece, StoreError, StoredBatch, Wanted};
+use crate::store::{Piece, ReadParams, StoreError, StoredBatch};
 
 /// Maximum bytes that one read returns, unless its first batch is larger.
 const READ_BYTES_MAX: usize = 16 << 20;
 
 /// Checks that pieces cover a log contiguously from `from` on. A gap means that the log was trimmed
 /// concurrently, possibly by a newer owner, or that the server has lost rows.
-fn check_cover(
+fn check_contiguous(
     log: &Log,
     from: i64,
     pieces: impl Iterator<Item = Piece>,
@@ -55,7 +55,7 @@ impl Row {
 }
 
 /// How many of these pieces a read returns.
-fn fitting(pieces: impl Iterator<Item = Piece>, wanted: &Wanted) -> usize {
+fn count_within_limits(pieces: impl Iterator<Item = Piece>, wanted: &ReadParams) -> usize {
     let (mut bytes, max) = (0, wanted.max_bytes.min(READ_BYTES_MAX) as u64);
     let fits = pieces.take_while(|piece| {
         let is_forced = bytes == 0 && !wanted.within;
@@ -69,7 +69,7 @@ impl Core {
     async fn pieces_of(&self, log: &Log, span: Span) -> Result<Vec<Piece>, StoreError> {
         let from = *span.keys.start();
         let pieces = self.locate(span).await?;
-        check_cover(log, from, pieces.iter().copied()).map(|()| pieces)
+        check_contiguous(log, from, pieces.iter().copied()).map(|()| pieces)
     }
 
     /// Fetches a span's rows. Empty if no row ends in the span, or none fits the size limit.
@@ -77,7 +77,7 @@ impl Core {
         let from = *span.keys.start();
         let rows = self.fetch(span).await?;
         if !rows.is_empty() {
-            check_cover(log, from, rows.iter().map(|it| it.piece))?;
+            check_contiguous(log, from, rows.iter().map(|it| it.piece))?;
         }
         Ok(rows)
     }
@@ -98,13 +98,13 @@ impl Core {
                 return Ok(rows);
             }
         }
-        check_cover(log, from, std::iter::empty()).map(|()| Vec::new())
+        check_contiguous(log, from, std::iter::empty()).map(|()| Vec::new())
     }
 
     pub(super) async fn read(
         &self,
         id: LogId,
-        wanted: Wanted,
+        wanted: ReadParams,
     ) -> Result<Vec<StoredBatch>, StoreError> {
         let (log, from, within) = (self.log(id)?, wanted.from, wanted.within);
         let bytes = wanted.max_bytes.min(READ_BYTES_MAX) as u64;
@@ -116,7 +116,7 @@ impl Core {
         if is_fetched {
             rows = self.fetch_from(&log, from, (bytes.max(1), within)).await?;
         }
-        rows.truncate(fitting(rows.iter().map(|it| it.piece), &wanted));
+        rows.truncate(count_within_limits(rows.iter().map(|it| it.piece), &wanted));
         let mut batches = Vec::with_capacity(rows.len());
         for row in rows {
             match row.header(id, is_fetched) {
@@ -161,7 +161,7 @@ impl Core {
         let log = self.log(id)?;
         loop {
             from = from.max(log.bounds().start);
-            let Some(part) = log.part_reaching(from, timestamp_ms) else {
+            let Some(part) = log.first_part_by_time(from, timestamp_ms) else {
                 return Ok(None);
             };
             from = from.max(part.base);

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Claim;
 use super::calls::no_response;
-use super::draft::Command;
+use super::plan::Command;
 use crate::ids::ShardId;
 use crate::store::{Commit, StoreError};
 
@@ -22,7 +22,7 @@ pub(super) fn not_open(shard: ShardId) -> StoreError {
 #[derive(Debug)]
 pub(super) struct Reply {
     to: oneshot::Sender<Result<(), StoreError>>,
-    _room: OwnedSemaphorePermit,
+    _reservation: OwnedSemaphorePermit,
 }
 
 impl Reply {
@@ -37,7 +37,7 @@ pub(super) type Queued = (Command, Reply);
 /// Signs that the server is down or rejects writes. A sweep may succeed without sending a request,
 /// so it clears only its own error.
 #[derive(Debug, Default)]
-pub(super) struct Trouble {
+pub(super) struct Health {
     pub(super) sweep: Option<StoreError>,
     /// Why the server rejected a commit, until it accepts a comparable one.
     pub(super) rejection: Option<StoreError>,
@@ -45,7 +45,7 @@ pub(super) struct Trouble {
     pub(super) is_overdue: bool,
 }
 
-impl Trouble {
+impl Health {
     fn error(&self) -> Option<StoreError> {
         let cause = self.rejection.as_ref().or(self.sweep.as_ref());
         cause.cloned().or(self.is_overdue.then(no_response))
@@ -57,9 +57,9 @@ pub(super) struct Shard {
     pub(super) claim: Claim,
     /// The writer's queue, or the reason why the shard is closed.
     queue: Mutex<Result<mpsc::UnboundedSender<Queued>, StoreError>>,
-    room: Arc<Semaphore>,
-    grown: Notify,
-    trouble: Mutex<Trouble>,
+    queue_budget: Arc<Semaphore>,
+    enqueued: Notify,
+    health: Mutex<Health>,
     /// Canceled when the writer has ended.
     pub(super) ended: CancellationToken,
 }
@@ -69,9 +69,9 @@ impl Shard {
         Self {
             claim,
             queue: Mutex::new(Ok(queue)),
-            room: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)),
-            grown: Notify::new(),
-            trouble: Mutex::default(),
+            queue_budget: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)),
+            enqueued: Notify::new(),
+            health: Mutex::default(),
             ended: CancellationToken::new(),
         }
     }
@@ -82,20 +82,20 @@ impl Shard {
 
     pub(super) fn check(&self) -> Result<(), StoreError> {
         self.check_open()?;
-        self.trouble.lock().error().map_or(Ok(()), Err)
+        self.health.lock().error().map_or(Ok(()), Err)
     }
 
     pub(super) fn is_rejected(&self) -> bool {
-        self.trouble.lock().rejection.is_some()
+        self.health.lock().rejection.is_some()
     }
 
     /// Updates the shard's health, and logs when the server fails or recovers.
-    pub(super) fn note(&self, change: impl FnOnce(&mut Trouble)) {
-        let (shard, mut trouble) = (self.claim.shard.0, self.trouble.lock());
-        let (before, was_rejected) = (trouble.error().is_some(), trouble.rejection.is_some());
-        change(&mut trouble);
-        let (after, is_rejected) = (trouble.error(), trouble.rejection.is_some());
-        drop(trouble);
+    pub(super) fn update_health(&self, change: impl FnOnce(&mut Health)) {
+        let (shard, mut health) = (self.claim.shard.0, self.health.lock());
+        let (before, was_rejected) = (health.error().is_some(), health.rejection.is_some());
+        change(&mut health);
+        let (after, is_rejected) = (health.error(), health.rejection.is_some());
+        drop(health);
         match after {
             Some(error) if is_rejected && !was_rejected => {
                 tracing::warn!(shard, %error, "failed to commit to the store");
@@ -109,35 +109,38 @@ impl Shard {
 
     pub(super) fn send(&self, command: Command) -> Commit {
         let bytes = u32::try_from(command.bytes()).unwrap_or(u32::MAX);
-        let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(bytes) else {
+        let Ok(reservation) = Arc::clone(&self.queue_budget).try_acquire_many_owned(bytes) else {
             let why = "too many writes are waiting for the store".to_owned();
             return Commit::ready(Err(StoreError::Unavailable(why)));
         };
         let (to, commit) = Commit::pair();
-        let reply = Reply { to, _room: room };
+        let reply = Reply {
+            to,
+            _reservation: reservation,
+        };
         match &*self.queue.lock() {
             // If the writer has ended, the reply is dropped, and the caller sees an unknown
             // outcome.
             Ok(queue) => drop(queue.send((command, reply))),
             Err(error) => reply.send(Err(error.clone())),
         }
-        self.grown.notify_one();
+        self.enqueued.notify_one();
         commit
     }
 
-    pub(super) async fn has_queued(&self, bytes: usize) {
-        while QUEUE_BYTES_MAX - self.room.available_permits() < bytes {
-            self.grown.notified().await;
+    pub(super) async fn wait_for_queued(&self, bytes: usize) {
+        while QUEUE_BYTES_MAX - self.queue_budget.available_permits() < bytes {
+            self.enqueued.notified().await;
         }
     }
 
     /// Rejects all further calls. Commands that are already queued stay queued.
-    pub(super) fn end(&self, why: StoreError) {
+    pub(super) fn close_queue(&self, why: StoreError) {
         *self.queue.lock() = Err(why);
     }
 
     pub(super) fn begin_close(&self) {
-        self.end(not_open(self.claim.shard));
+        self.close_queue(not_open(self.claim.shard));
     }
 
     pub(super) async fn close(&self) {

@@ -15,23 +15,23 @@ use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use super::calls::{Core, no_response};
-use super::draft::{Command, Draft, ROUND_BYTES};
 use super::log::Log;
+use super::plan::{Command, Plan, ROUND_BYTES};
 use super::shard::{Queued, Reply, Shard};
 use super::{Claim, Head, Logs, Round, Row};
 use crate::ids::LogId;
 use crate::store::StoreError;
 
 /// How long callers wait for a commit before they get `Uncertain`.
-const PATIENCE: Duration = Duration::from_secs(10);
-const RESEND_MIN: Duration = Duration::from_millis(20);
-const RESEND_MAX: Duration = Duration::from_secs(1);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The interval between sweeps that find nothing. Sweeps also detect an outage on an idle shard.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the writer checks whether a probe is needed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The log that a probe creates and deletes. No topic has this id.
-const SCRATCH: LogId = LogId {
+const PROBE_LOG: LogId = LogId {
     topic: Uuid::nil(),
     partition: 0,
 };
@@ -50,7 +50,7 @@ pub(super) fn start(core: &Arc<Core>, claim: Claim, (round, logs): (i64, Logs)) 
         queue,
         next: None,
         round,
-        sample: None,
+        probe_row: None,
         failures: failed_commits(core),
         has_committed: false,
     };
@@ -68,7 +68,7 @@ async fn sweep(core: Arc<Core>, shard: Arc<Shard>) {
     let sweeping = async {
         loop {
             let more = core.sweep(id).await;
-            shard.note(|it| it.sweep = more.clone().err());
+            shard.update_health(|it| it.sweep = more.clone().err());
             if more != Ok(true) {
                 core.env.clock.sleep(SWEEP_INTERVAL).await;
             }
@@ -88,27 +88,31 @@ fn rows(round: &Round) -> impl Iterator<Item = &Row> {
 }
 
 /// Retries a commit until its outcome is known, or can no longer be determined.
-async fn decide(core: &Core, shard: &Shard, round: &Arc<Round>) -> Result<(), StoreError> {
-    let (mut is_unclear, mut pause) = (false, RESEND_MIN);
+async fn commit_until_resolved(
+    core: &Core,
+    shard: &Shard,
+    round: &Arc<Round>,
+) -> Result<(), StoreError> {
+    let (mut is_uncertain, mut backoff) = (false, BACKOFF_MIN);
     loop {
         match core.commit(Arc::clone(round)).await {
-            Err(StoreError::Fenced) if is_unclear => {
+            Err(StoreError::Fenced) if is_uncertain => {
                 return Err(StoreError::Uncertain { fenced: true });
             }
-            Err(StoreError::Uncertain { .. }) => is_unclear = true,
+            Err(StoreError::Uncertain { .. }) => is_uncertain = true,
             outcome @ (Ok(()) | Err(StoreError::Fenced | StoreError::Corrupt { .. })) => {
                 return outcome;
             }
             Err(error) => {
-                shard.note(|it| it.rejection = Some(error.clone()));
+                shard.update_health(|it| it.rejection = Some(error.clone()));
                 // An earlier attempt may still be applied, even though this one failed.
-                if !is_unclear {
+                if !is_uncertain {
                     return Err(error);
                 }
             }
         }
-        core.env.clock.sleep(pause).await;
-        pause = RESEND_MAX.min(pause * 2);
+        core.env.clock.sleep(backoff).await;
+        backoff = BACKOFF_MAX.min(backoff * 2);
     }
 }
 
@@ -127,7 +131,7 @@ struct Writer {
     /// The number of the last successful commit.
     round: i64,
     /// The largest batch of the last rejected commit that had batches. Probes write it.
-    sample: Option<Row>,
+    probe_row: Option<Row>,
     /// [`failed_commits`] at the last check, and whether this shard has committed since.
     failures: u64,
     has_committed: bool,
@@ -169,7 +173,7 @@ impl Writer {
                 _ => None,
             };
             if let Some(why) = end {
-                self.shard.end(why.clone());
+                self.shard.close_queue(why.clone());
                 self.reject_all(why).await;
             }
             reply_all(&mut replies, &outcome);
@@ -180,21 +184,23 @@ impl Writer {
     fn needs_probe(&mut self) -> bool {
         let before = std::mem::replace(&mut self.failures, failed_commits(&self.core));
         let is_idle = !std::mem::take(&mut self.has_committed);
-        let is_doubted = self.shard.is_rejected() || (is_idle && self.failures > before);
+        let is_suspect = self.shard.is_rejected() || (is_idle && self.failures > before);
         // A closed shard may have a commit with an unknown outcome, whose number must not be
         // reused.
-        is_doubted && !self.queue.is_closed()
+        is_suspect && !self.queue.is_closed()
     }
 
-    /// A commit that writes `sample` to an already deleted log, for a sweep to remove. An empty
+    /// A commit that writes `probe_row` to an already deleted log, for a sweep to remove. An empty
     /// commit would prove too little: it succeeds on a full disk.
     fn probe(&self) -> Option<Round> {
-        let mut draft = Draft::new(&self.core.logs, self.shard.claim, self.round + 1);
-        draft.add(Command::Create(SCRATCH, String::new())).ok()?;
-        let mut round = draft.finish()?;
+        let mut planned = Plan::new(&self.core.logs, self.shard.claim, self.round + 1);
+        planned
+            .add(Command::Create(PROBE_LOG, String::new()))
+            .ok()?;
+        let mut round = planned.finish()?;
         let change = round.changes.first_mut()?;
         change.head.is_deleted = true;
-        if let Some(row) = &self.sample {
+        if let Some(row) = &self.probe_row {
             change.head.bounds.start = row.piece.base;
             change.head.bounds.end = row.piece.last + 1;
             (change.parts, change.rows) = (vec![row.piece], vec![row.clone()]);
@@ -211,7 +217,7 @@ impl Writer {
         {
             tokio::select! {
                 biased;
-                () = self.shard.has_queued(ROUND_BYTES) => {}
+                () = self.shard.wait_for_queued(ROUND_BYTES) => {}
                 () = clock.sleep(rest) => {}
             }
         }
@@ -233,15 +239,16 @@ impl Writer {
 
     /// Plans the next group commit, and returns it with the replies of its commands.
     fn plan(&mut self, first: Queued) -> (Option<Round>, Vec<Reply>) {
-        let mut draft = Draft::new(&self.core.logs, self.shard.claim, self.round + 1);
+        let mut planned = Plan::new(&self.core.logs, self.shard.claim, self.round + 1);
         let (mut replies, mut bytes, mut next) = (Vec::new(), 0, Some(first));
-        while let Some((command, reply)) = next.take_if(|it| bytes == 0 || !it.0.is_alone()) {
-            bytes += if command.is_alone() {
+        while let Some((command, reply)) = next.take_if(|it| bytes == 0 || !it.0.needs_own_round())
+        {
+            bytes += if command.needs_own_round() {
                 ROUND_BYTES
             } else {
                 command.bytes()
             };
-            match draft.add(command) {
+            match planned.add(command) {
                 Ok(()) => replies.push(reply),
                 Err(error) => reply.send(Err(error)),
             }
@@ -250,7 +257,7 @@ impl Writer {
             }
         }
         self.next = next;
-        (draft.finish(), replies)
+        (planned.finish(), replies)
     }
 
     async fn commit(
@@ -260,27 +267,27 @@ impl Writer {
     ) -> Result<(), StoreError> {
         let (core, shard) = (Arc::clone(&self.core), Arc::clone(&self.shard));
         let unknown = Err(StoreError::Uncertain { fenced: false });
-        let mut decided = pin!(decide(&core, &shard, &round));
+        let mut resolved = pin!(commit_until_resolved(&core, &shard, &round));
         let stall = async {
-            core.env.clock.sleep(PATIENCE).await;
+            core.env.clock.sleep(COMMIT_TIMEOUT).await;
             reply_all(replies, &unknown);
-            self.shard.note(|it| it.is_overdue = true);
+            self.shard.update_health(|it| it.is_overdue = true);
             self.reject_all(no_response()).await;
         };
         let outcome = tokio::select! {
             biased;
-            outcome = &mut decided => outcome,
+            outcome = &mut resolved => outcome,
             // The shard was closed. The next owner's claim determines the commit's outcome.
             () = stall => return unknown,
         };
-        self.shard.note(|it| it.is_overdue = false);
+        self.shard.update_health(|it| it.is_overdue = false);
         if let Err(error) = outcome {
             let largest = rows(&round).max_by_key(|it| it.piece.bytes);
-            self.sample = largest.cloned().or(self.sample.take());
+            self.probe_row = largest.cloned().or(self.probe_row.take());
             return Err(error);
         }
         (self.round, self.has_committed) = (round.number, true);
-        for change in round.changes.iter().filter(|it| it.head.id != SCRATCH) {
+        for change in round.changes.iter().filter(|it| it.head.id != PROBE_LOG) {
             let id = change.head.id;
             let known = core.logs.get(id).filter(|it| it.shard.claim == round.claim);
             let log = known.unwrap_or_else(|| {
@@ -294,11 +301,11 @@ impl Writer {
                 core.logs.remove(id, round.claim.shard);
             }
         }
-        if self.sample.is_none() || rows(&round).next().is_some() {
-            self.sample = None;
-            self.shard.note(|it| it.rejection = None);
+        if self.probe_row.is_none() || rows(&round).next().is_some() {
+            self.probe_row = None;
+            self.shard.update_health(|it| it.rejection = None);
         }
-        self.shard.note(|it| it.sweep = None);
+        self.shard.update_health(|it| it.sweep = None);
         Ok(())
     }
 }

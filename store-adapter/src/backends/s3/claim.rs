@@ -7,14 +7,14 @@
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::dir::{CHECKPOINT, CONCURRENCY, Dir, LOG, corrupt};
+use super::dir::{CHECKPOINT, CONCURRENCY, LOG, ShardDir, corrupt};
 use super::format::{Id, Index, Position};
-use super::objects::{CONFLICTS_MAX, in_conflict};
+use super::objects::{CONFLICTS_MAX, conflict_error};
 use super::state::State;
 use crate::remote::Claim;
 use crate::store::StoreError;
 
-impl Dir {
+impl ShardDir {
     /// Loads the shard's state, and stores `claim` if there is one.
     pub(super) async fn load(&self, claim: Option<Claim>) -> Result<State, StoreError> {
         let newest = async || Ok(self.list(CHECKPOINT, None).await?.into_iter().max());
@@ -29,15 +29,15 @@ impl Dir {
         }
     }
 
-    async fn existing(&self, kind: &str, id: Id) -> Result<Index, StoreError> {
+    async fn require_index(&self, kind: &str, id: Id) -> Result<Index, StoreError> {
         let missing = || corrupt(self.path(kind, id), "the object is missing");
         self.index(kind, id).await?.ok_or_else(missing)
     }
 
     fn replay(&self, state: &mut State, index: Index) -> Result<(), StoreError> {
         let path = self.path(LOG, Id(state.sequence + 1, 0));
-        let astray = || corrupt(path, "it does not follow the previous commit");
-        state.apply(index).then_some(()).ok_or_else(astray)
+        let out_of_sequence = || corrupt(path, "it does not follow the previous commit");
+        state.apply(index).then_some(()).ok_or_else(out_of_sequence)
     }
 
     async fn load_from(
@@ -46,11 +46,12 @@ impl Dir {
         claim: Option<Claim>,
     ) -> Result<State, StoreError> {
         let mut state = match checkpoint {
-            Some(id) => State::from_checkpoint(id, self.existing(CHECKPOINT, id).await?),
+            Some(id) => State::from_checkpoint(id, self.require_index(CHECKPOINT, id).await?),
             None => State::default(),
         };
         let sequences = state.sequence + 1..=self.last_sequence(state.sequence).await?;
-        let indexes = stream::iter(sequences).map(|sequence| self.existing(LOG, Id(sequence, 0)));
+        let indexes =
+            stream::iter(sequences).map(|sequence| self.require_index(LOG, Id(sequence, 0)));
         let mut indexes = indexes.buffered(CONCURRENCY);
         while let Some(index) = indexes.try_next().await? {
             self.replay(&mut state, index)?;
@@ -82,7 +83,7 @@ impl Dir {
             } else {
                 conflicts += 1;
                 if conflicts == CONFLICTS_MAX {
-                    return Err(in_conflict(&self.path(LOG, id)));
+                    return Err(conflict_error(&self.path(LOG, id)));
                 }
             }
         }

@@ -16,12 +16,12 @@ pub struct S3Config {
     pub(super) prefix: Path,
     pub(super) interval: Duration,
     /// The bucket, the prefix and the endpoint.
-    place: String,
+    location: String,
 }
 
 impl fmt::Display for S3Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.place)
+        f.write_str(&self.location)
     }
 }
 
@@ -34,7 +34,7 @@ impl fmt::Debug for S3Config {
 /// Two configs are equal if they name the same store.
 impl PartialEq for S3Config {
     fn eq(&self, other: &Self) -> bool {
-        self.place == other.place
+        self.location == other.location
     }
 }
 
@@ -120,13 +120,13 @@ impl S3Config {
                 builder = builder.with_config(key, value.trim());
             }
         }
-        let (mut interval, mut asks_instance) = (100, false);
+        let (mut interval, mut uses_instance_credentials) = (100, false);
         for pair in query.split('&').filter(|it| !it.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             match (name, &*percent_decode_str(value).decode_utf8_lossy()) {
                 ("region", region) => builder = builder.with_region(region),
                 ("endpoint", url) => builder = builder.with_config(Key::S3Endpoint, url),
-                ("credentials", "instance") => asks_instance = true,
+                ("credentials", "instance") => uses_instance_credentials = true,
                 ("interval_ms", ms) => {
                     let ms = ms.parse().ok().filter(|ms| *ms <= 5000);
                     interval = ms.ok_or("interval_ms is from 0 to 5000")?;
@@ -140,7 +140,7 @@ impl S3Config {
         let endpoint = builder.get_config_value(&Key::S3Endpoint);
         let endpoint = endpoint.or_else(|| builder.get_config_value(&Key::Endpoint));
         check_sendable(&builder, endpoint.as_deref())?;
-        if !asks_instance && !has_credentials(&builder) {
+        if !uses_instance_credentials && !has_credentials(&builder) {
             let variables = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
             return Err(format!(
                 "{variables} are set, or that has credentials=instance"
@@ -165,7 +165,7 @@ impl S3Config {
             .unwrap_or_default();
         Ok(Self {
             builder: builder.with_config(Key::Client(ClientConfigKey::AllowHttp), "true"),
-            place: format!("s3://{bucket}/{prefix}{endpoint}"),
+            location: format!("s3://{bucket}/{prefix}{endpoint}"),
             prefix,
             interval: Duration::from_millis(interval),
         })

@@ -46,14 +46,14 @@ pub(super) fn cache() -> Cache {
 }
 
 #[derive(Debug)]
-pub(super) struct Dir {
+pub(super) struct ShardDir {
     pub(super) objects: Arc<dyn Objects>,
     pub(super) cache: Arc<Cache>,
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) shard: ShardId,
 }
 
-impl Dir {
+impl ShardDir {
     fn dir(&self, kind: &str) -> String {
         format!("shard-{}/{kind}", self.shard.0)
     }
@@ -168,10 +168,10 @@ impl Dir {
                 .cache
                 .get_or_insert_async(&(self.shard, run.object, start), get)
                 .await?;
-            let within = |at: u64| {
+            let offset_in_block = |at: u64| {
                 usize::try_from(at.saturating_sub(start)).map_or(0, |it| it.min(block.len()))
             };
-            Ok::<_, StoreError>(block.slice(within(run.at)..within(end)))
+            Ok::<_, StoreError>(block.slice(offset_in_block(run.at)..offset_in_block(end)))
         });
         // A copy, so that a row does not keep a block alive.
         let mut data = BytesMut::with_capacity(usize::try_from(run.len).unwrap_or(0));

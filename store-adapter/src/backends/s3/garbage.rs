@@ -22,7 +22,7 @@ impl Garbage {
             .extend(objects.into_iter().map(|id| (id, checkpoint)));
     }
 
-    pub(super) fn note_stored(&mut self, checkpoint: Id) {
+    pub(super) fn record_stored(&mut self, checkpoint: Id) {
         self.stored = Some(checkpoint);
     }
 
@@ -44,7 +44,7 @@ impl Garbage {
             .map(|(id, _)| *id)
     }
 
-    pub(super) fn note_deleted(&mut self, objects: &[Id]) {
+    pub(super) fn record_deleted(&mut self, objects: &[Id]) {
         for id in objects {
             self.dead.remove(id);
         }

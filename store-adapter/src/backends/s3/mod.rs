@@ -11,7 +11,7 @@ mod dir;
 mod format;
 mod garbage;
 mod objects;
-mod resend;
+mod retry;
 mod shard;
 mod state;
 mod sweep;
@@ -27,10 +27,10 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 pub use self::config::S3Config;
-use self::dir::{Cache, Dir};
+use self::dir::{Cache, ShardDir};
 use self::format::{FORMAT, Identity};
 use self::objects::{Bucket, Objects};
-use self::resend::Sender;
+use self::retry::Sender;
 use self::shard::Shard;
 use crate::ids::ShardId;
 use crate::remote::{Claim, Engine, Logs, Round, Row, Span, check_identity, not_found};
@@ -70,11 +70,11 @@ impl S3 {
         Ok(Self {
             must_exist,
             requests,
-            ..Self::on(env, config, Arc::new(bucket))
+            ..Self::with_objects(env, config, Arc::new(bucket))
         })
     }
 
-    fn on(env: Env, config: &S3Config, objects: Arc<dyn Objects>) -> Self {
+    fn with_objects(env: Env, config: &S3Config, objects: Arc<dyn Objects>) -> Self {
         Self {
             env,
             config: config.clone(),
@@ -98,7 +98,7 @@ impl S3 {
 
     async fn load(&self, shard: ShardId, claim: Option<Claim>) -> Result<(i64, Logs), StoreError> {
         let (objects, cache) = (Arc::clone(&self.objects), Arc::clone(&self.cache));
-        let dir = Dir {
+        let dir = ShardDir {
             objects,
             cache,
             runtime: Arc::clone(&self.env.runtime),
@@ -225,7 +225,7 @@ impl Engine for S3 {
                     .ok_or_else(|| not_found(&self.config))?;
                 *self.next_probe.lock() = now + PROBE_INTERVAL;
             }
-            let _place = self.sweeps.acquire().await;
+            let _permit = self.sweeps.acquire().await;
             shard.sweep().await
         };
         Box::pin(sweep.map_err(retriable))

@@ -12,18 +12,18 @@ use object_store::{Error, GetOptions, GetRange, ObjectStore as _, ObjectStoreExt
 
 use super::S3Config;
 use super::dir::CONCURRENCY;
-use super::resend::{BYTES_PER_SECOND, Sender, cause};
+use super::retry::{BYTES_PER_SECOND, Sender, cause};
 use crate::store::{StoreError, StoreFuture};
 
 /// The most keys that S3 lists or deletes in one request.
 pub(super) const PAGE_KEYS: usize = 1000;
 /// A list or bulk delete request gets the same timeout as an upload of this size.
-const PAGE_SIZE: u64 = 4 * BYTES_PER_SECOND;
+const PAGE_TIMEOUT_BYTES: u64 = 4 * BYTES_PER_SECOND;
 /// Maximum attempts to create an object while another write of the same name is in progress.
 pub(super) const CONFLICTS_MAX: usize = 8;
 /// A server may reject a larger upload by closing the connection, which hides its response. A retry
 /// therefore first checks whether the name is taken.
-const UPLOAD_BYTES: usize = 64 << 10;
+const LARGE_UPLOAD_BYTES: usize = 64 << 10;
 /// The number of trailing bytes compared to recognize an object from an earlier attempt.
 const COMPARED_BYTES: usize = 4096;
 
@@ -49,7 +49,7 @@ pub(super) trait Objects: Send + Sync + fmt::Debug {
     fn delete(&self, names: Vec<String>) -> StoreFuture<'_, ()>;
 }
 
-pub(super) fn in_conflict(name: &str) -> StoreError {
+pub(super) fn conflict_error(name: &str) -> StoreError {
     StoreError::Unavailable(format!(
         "S3: failed to put {name}: another write of it is in progress"
     ))
@@ -83,7 +83,7 @@ impl dyn Objects {
                 return (stored == end).then_some(()).ok_or_else(foreign);
             }
         }
-        Err(in_conflict(&name))
+        Err(conflict_error(&name))
     }
 }
 
@@ -141,12 +141,16 @@ impl Bucket {
             .collect()
     }
 
-    async fn delete_together(&self, names: &[String]) -> Result<(), StoreError> {
-        let request = ("delete", names.first().map_or("", |it| it), PAGE_SIZE);
-        let sent = self.sender.send(request, |limit| async move {
+    async fn delete_bulk(&self, names: &[String]) -> Result<(), StoreError> {
+        let request = (
+            "delete",
+            names.first().map_or("", |it| it),
+            PAGE_TIMEOUT_BYTES,
+        );
+        let sent = self.sender.send(request, |timeout| async move {
             let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
             let deleted = self.client.delete_stream(stream::iter(paths).boxed());
-            limit.on(deleted.try_collect::<Vec<_>>()).await??;
+            timeout.run(deleted.try_collect::<Vec<_>>()).await??;
             Ok(((), 0))
         });
         sent.await
@@ -154,12 +158,14 @@ impl Bucket {
 
     async fn delete_one(&self, name: String) -> Result<(), StoreError> {
         let path = &self.path(&name);
-        let sent = self.sender.send(("delete", &name, 0), |limit| async move {
-            match limit.on(self.single.delete(path)).await? {
-                Err(error) if !is_missing(&error) => Err(error.into()),
-                _ => Ok(((), 0)),
-            }
-        });
+        let sent = self
+            .sender
+            .send(("delete", &name, 0), |timeout| async move {
+                match timeout.run(self.single.delete(path)).await? {
+                    Err(error) if !is_missing(&error) => Err(error.into()),
+                    _ => Ok(((), 0)),
+                }
+            });
         sent.await
     }
 }
@@ -170,15 +176,18 @@ impl Objects for Bucket {
             let (path, bytes) = (&self.path(&name), &bytes);
             let request = ("put", &*name, bytes.len() as u64);
             let is_retry = &AtomicBool::new(false);
-            let sent = self.sender.send(request, |limit| async move {
+            let sent = self.sender.send(request, |timeout| async move {
                 if is_retry.swap(true, Ordering::Relaxed)
-                    && bytes.len() > UPLOAD_BYTES
-                    && limit.on(self.client.head(path)).await?.is_ok()
+                    && bytes.len() > LARGE_UPLOAD_BYTES
+                    && timeout.run(self.client.head(path)).await?.is_ok()
                 {
                     return Ok((false, 0));
                 }
                 let (payload, mode) = (bytes.clone().into(), PutMode::Create.into());
-                match limit.on(self.client.put_opts(path, payload, mode)).await? {
+                match timeout
+                    .run(self.client.put_opts(path, payload, mode))
+                    .await?
+                {
                     Ok(_) => Ok((true, bytes.len())),
                     Err(Error::AlreadyExists { .. }) => Ok((false, 0)),
                     Err(error) => Err(error.into()),
@@ -192,16 +201,16 @@ impl Objects for Bucket {
         Box::pin(async move {
             let (path, range) = (&self.path(&name), &range);
             // The timeout applies to each chunk, so a download may be slow while it makes progress.
-            let sent = self.sender.send(("get", &name, 0), |limit| async move {
+            let sent = self.sender.send(("get", &name, 0), |timeout| async move {
                 let options = GetOptions::new().with_range(Some(range.clone()));
-                let response = match limit.on(self.client.get_opts(path, options)).await? {
+                let response = match timeout.run(self.client.get_opts(path, options)).await? {
                     Err(error) if is_missing(&error) => return Ok((None, 0)),
                     response => response?,
                 };
                 // Copy into an exactly sized buffer, so that no connection buffer stays pinned.
                 let len = usize::try_from(response.range.end - response.range.start).unwrap_or(0);
                 let (mut bytes, mut chunks) = (Vec::with_capacity(len), response.into_stream());
-                while let Some(chunk) = limit.on(chunks.try_next()).await?? {
+                while let Some(chunk) = timeout.run(chunks.try_next()).await?? {
                     bytes.extend_from_slice(&chunk);
                 }
                 Ok((Some(Bytes::from(bytes)), len))
@@ -219,10 +228,10 @@ impl Objects for Bucket {
                 page_token: token,
                 ..PaginatedListOptions::default()
             };
-            let request = ("list", &*dir, PAGE_SIZE);
-            let sent = self.sender.send(request, |limit| async move {
+            let request = ("list", &*dir, PAGE_TIMEOUT_BYTES);
+            let sent = self.sender.send(request, |timeout| async move {
                 let page = self.client.list_paginated(Some(prefix), options.clone());
-                Ok((limit.on(page).await??, 0))
+                Ok((timeout.run(page).await??, 0))
             });
             let page = sent.await?;
             let objects = page.result.objects.iter();
@@ -236,10 +245,10 @@ impl Objects for Bucket {
 
     fn dirs(&self) -> StoreFuture<'_, Vec<String>> {
         Box::pin(async move {
-            let request = ("list", "the shards", PAGE_SIZE);
-            let sent = self.sender.send(request, |limit| async move {
+            let request = ("list", "the shards", PAGE_TIMEOUT_BYTES);
+            let sent = self.sender.send(request, |timeout| async move {
                 let listing = self.client.list_with_delimiter(Some(&self.prefix));
-                Ok((limit.on(listing).await??.common_prefixes, 0))
+                Ok((timeout.run(listing).await??.common_prefixes, 0))
             });
             let dirs = sent.await?;
             let names = dirs.iter().filter_map(Path::filename);
@@ -252,7 +261,7 @@ impl Objects for Bucket {
             let mut rejection = None;
             if !self.deletes_singly.load(Ordering::Relaxed) {
                 // Servers that lack the request reject it in many ways.
-                match self.delete_together(&names).await {
+                match self.delete_bulk(&names).await {
                     Err(StoreError::Offline(why)) => rejection = Some(why),
                     outcome => return outcome,
                 }

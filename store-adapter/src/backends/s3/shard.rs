@@ -3,7 +3,7 @@
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 
-use super::dir::{CONCURRENCY, Dir, LOG};
+use super::dir::{CONCURRENCY, LOG, ShardDir};
 use super::format::{Id, Index, Log, Position, buffer_for, write_runs};
 use super::state::State;
 use super::sweep::Progress;
@@ -12,7 +12,7 @@ use crate::store::StoreError;
 
 #[derive(Debug)]
 pub(super) struct Shard {
-    pub(super) dir: Dir,
+    pub(super) dir: ShardDir,
     pub(super) state: Mutex<State>,
     /// The last error of the commit in flight.
     pub(super) failure: Mutex<Option<StoreError>>,
@@ -43,7 +43,7 @@ fn encode(round: &Round, id: Id, position: Position) -> (Index, Vec<u8>) {
 }
 
 impl Shard {
-    pub(super) fn new(dir: Dir, state: State) -> Self {
+    pub(super) fn new(dir: ShardDir, state: State) -> Self {
         Self {
             dir,
             state: Mutex::new(state),

@@ -8,15 +8,15 @@ use super::garbage::Garbage;
 use crate::remote::{Logs, Span};
 
 /// Smaller runs are copied into segments. Larger ones stay in their commit's object.
-const SMALL_BYTES: u64 = 256 << 10;
+const SMALL_RUN_BYTES: u64 = 256 << 10;
 /// Consecutive small runs are merged once this many of them are in segments.
-const FRAGMENTS: usize = 16;
+const MERGE_MIN_RUNS: usize = 16;
 const SEGMENT_BYTES: u64 = 16 << 20;
 /// Commits between checkpoints, and so roughly the most that a takeover replays.
 const CHECKPOINT_ROUNDS: u64 = 256;
 
 fn is_small(run: &Run) -> bool {
-    run.len < SMALL_BYTES
+    run.len < SMALL_RUN_BYTES
 }
 
 #[derive(Debug, Default)]
@@ -35,11 +35,11 @@ pub(super) struct State {
     /// Bytes of runs that were dropped since then.
     freed: u64,
     /// Bytes of small runs that are not yet copied into segments.
-    unpacked: u64,
+    uncopied_bytes: u64,
 }
 
 /// Consecutive runs of a log, with the log's number.
-pub(super) type Stretch = (i64, Vec<Run>);
+pub(super) type RunGroup = (i64, Vec<Run>);
 
 impl State {
     pub(super) fn from_checkpoint(id: Id, index: Index) -> Self {
@@ -76,7 +76,7 @@ impl State {
         };
         self.sequence += 1;
         let runs = || index.logs.iter().flat_map(|log| &log.runs);
-        self.unpacked += runs()
+        self.uncopied_bytes += runs()
             .filter(|run| is_small(run))
             .map(|run| run.len)
             .sum::<u64>();
@@ -162,7 +162,7 @@ impl State {
     }
 
     /// The objects, in order, for which `is(live_bytes, length)` returns `true`.
-    fn objects_where(&self, is: impl Fn(u64, u64) -> bool) -> Vec<Id> {
+    fn objects_where(&self, predicate: impl Fn(u64, u64) -> bool) -> Vec<Id> {
         let runs = self.logs.values().flat_map(|log| &log.runs);
         let mut runs: Vec<(Id, u64)> = runs.map(|run| (run.object, run.len)).collect();
         runs.sort_unstable();
@@ -172,15 +172,15 @@ impl State {
             while let Some((object, bytes)) = runs.next_if(|run| run.0 <= **id) {
                 live += if object == **id { bytes } else { 0 };
             }
-            is(live, **len)
+            predicate(live, **len)
         });
         found.map(|(id, _)| *id).collect()
     }
 
     /// Selects the next segment's runs, oldest first: small runs, and runs that keep dead rows
     /// alive.
-    pub(super) fn plan_segment(&mut self) -> Vec<Stretch> {
-        if self.unpacked < SEGMENT_BYTES && !self.is_checkpoint_due() {
+    pub(super) fn plan_segment(&mut self) -> Vec<RunGroup> {
+        if self.uncopied_bytes < SEGMENT_BYTES && !self.is_checkpoint_due() {
             return Vec::new();
         }
         let sparse = self.objects_where(|live, len| live > 0 && 2 * live < len);
@@ -188,10 +188,11 @@ impl State {
         for log in self.logs.values() {
             let mut indexes = 0..;
             for runs in log.runs.chunk_by(|a, b| is_small(a) && is_small(b)) {
-                let merges = runs.iter().filter(|it| !it.object.is_round()).count() >= FRAGMENTS;
+                let merges =
+                    runs.iter().filter(|it| !it.object.is_round()).count() >= MERGE_MIN_RUNS;
                 let runs = runs.iter().zip(&mut indexes).filter(|(run, _)| {
-                    let is_unpacked = is_small(run) && run.object.is_round();
-                    merges || is_unpacked || run.bytes == 0 || is_sparse(run.object)
+                    let is_uncopied = is_small(run) && run.object.is_round();
+                    merges || is_uncopied || run.bytes == 0 || is_sparse(run.object)
                 });
                 wanted.extend(runs.map(|(run, index)| (log.number, index, *run)));
             }
@@ -202,16 +203,16 @@ impl State {
             bytes += run.len;
             bytes - run.len < SEGMENT_BYTES
         });
-        self.unpacked = if wanted.len() < all { SEGMENT_BYTES } else { 0 };
+        self.uncopied_bytes = if wanted.len() < all { SEGMENT_BYTES } else { 0 };
         wanted.sort_by_key(|(log, index, _)| (*log, *index));
-        let stretches = wanted.chunk_by(|a, b| (a.0, a.1 + 1_usize) == (b.0, b.1));
-        stretches
+        let groups = wanted.chunk_by(|a, b| (a.0, a.1 + 1_usize) == (b.0, b.1));
+        groups
             .map(|all| (all[0].0, all.iter().map(|it| it.2).collect()))
             .collect()
     }
 
-    pub(super) fn has_more_to_pack(&self) -> bool {
-        self.unpacked >= SEGMENT_BYTES
+    pub(super) fn has_more_to_copy(&self) -> bool {
+        self.uncopied_bytes >= SEGMENT_BYTES
     }
 
     pub(super) fn start_of(&self, log: i64) -> i64 {
@@ -229,7 +230,7 @@ impl State {
     }
 
     /// Replaces runs with their copies, unless a trim or a compaction has changed them meanwhile.
-    pub(super) fn relocate(&mut self, (log, old): &Stretch, new: Vec<Run>) {
+    pub(super) fn relocate(&mut self, (log, old): &RunGroup, new: Vec<Run>) {
         let (Some(log), Some(first)) = (self.logs.get_mut(log), old.first()) else {
             return;
         };
@@ -256,10 +257,10 @@ impl State {
         (id, index, self.freed)
     }
 
-    pub(super) fn note_checkpoint(&mut self, id: Id, len: u64, freed: u64) {
+    pub(super) fn record_checkpoint(&mut self, id: Id, len: u64, freed: u64) {
         self.checkpointed = (id.0, len);
         self.freed -= freed;
-        self.garbage.note_stored(id);
+        self.garbage.record_stored(id);
     }
 
     /// Whether a listed object is left over from an earlier owner or a delayed request.

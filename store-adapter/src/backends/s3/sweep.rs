@@ -16,7 +16,7 @@ use super::dir::{CHECKPOINT, CONCURRENCY, LOG, SEGMENT};
 use super::format::{Id, Run, buffer_for, write_runs};
 use super::objects::PAGE_KEYS;
 use super::shard::Shard;
-use super::state::Stretch;
+use super::state::RunGroup;
 use crate::remote::Row;
 use crate::store::StoreError;
 
@@ -57,7 +57,7 @@ impl Shard {
 
     async fn free_space(&self, progress: &mut Progress) -> Result<bool, StoreError> {
         let plan = self.state.lock().plan_segment();
-        let has_packed = !plan.is_empty() && self.pack(&plan).await?;
+        let has_copied = !plan.is_empty() && self.copy_to_segment(&plan).await?;
         let is_due = self.state.lock().is_checkpoint_due();
         if is_due {
             self.checkpoint().await?;
@@ -65,13 +65,13 @@ impl Shard {
         self.confirm().await?;
         let has_garbage = self.delete_garbage().await?;
         let is_searching = self.delete_orphans(progress).await?;
-        Ok(has_garbage || is_searching || (has_packed && self.state.lock().has_more_to_pack()))
+        Ok(has_garbage || is_searching || (has_copied && self.state.lock().has_more_to_copy()))
     }
 
     /// The rows of the runs that are not corrupt, read object by object.
     async fn read_all(
         &self,
-        plan: &[Stretch],
+        plan: &[RunGroup],
     ) -> Result<BTreeMap<(i64, i64), Vec<Row>>, StoreError> {
         let runs = plan
             .iter()
@@ -93,7 +93,7 @@ impl Shard {
     }
 
     /// Returns whether anything could be copied.
-    async fn pack(&self, plan: &[Stretch]) -> Result<bool, StoreError> {
+    async fn copy_to_segment(&self, plan: &[RunGroup]) -> Result<bool, StoreError> {
         let mut read = self.read_all(plan).await?;
         let (id, mut data) = (
             self.state.lock().next_id(),
@@ -118,11 +118,11 @@ impl Shard {
             self.state.lock().add_segment(id, data.len() as u64);
             self.dir.store(SEGMENT, id, data.into()).await?;
         }
-        let (mut state, has_packed) = (self.state.lock(), !copies.is_empty());
+        let (mut state, has_copied) = (self.state.lock(), !copies.is_empty());
         for (old, new) in copies {
             state.relocate(&old, new);
         }
-        Ok(has_packed)
+        Ok(has_copied)
     }
 
     async fn checkpoint(&self) -> Result<(), StoreError> {
@@ -132,7 +132,7 @@ impl Shard {
         let bytes = self.dir.compute(runs * RUN_JSON_BYTES, write).await?;
         let len = bytes.len() as u64;
         self.dir.store(CHECKPOINT, id, bytes).await?;
-        self.state.lock().note_checkpoint(id, len, freed);
+        self.state.lock().record_checkpoint(id, len, freed);
         Ok(())
     }
 
@@ -160,7 +160,7 @@ impl Shard {
             .take(PAGE_KEYS)
             .collect();
         self.dir.delete(&page, |id| self.dir.data_path(id)).await?;
-        self.state.lock().garbage.note_deleted(&page);
+        self.state.lock().garbage.record_deleted(&page);
         Ok(page.len() == PAGE_KEYS)
     }
 

@@ -26,7 +26,7 @@ const SHARD: ShardId = ShardId(0);
 struct Stored {
     objects: BTreeMap<String, Bytes>,
     /// Writes that were reported as failed, but will still be applied.
-    late: Vec<(String, Bytes)>,
+    delayed_writes: Vec<(String, Bytes)>,
     random: fastrand::Rng,
     has_faults: bool,
     ignores_conditions: bool,
@@ -66,7 +66,10 @@ impl Server {
             self.pause().await;
             let (outcome, is_lost) = {
                 let stored = &mut *self.0.lock();
-                if let Some((name, bytes)) = stored.late.pop_if(|_| stored.random.u8(..20) == 0) {
+                if let Some((name, bytes)) = stored
+                    .delayed_writes
+                    .pop_if(|_| stored.random.u8(..20) == 0)
+                {
                     stored.objects.entry(name).or_insert(bytes);
                 }
                 (
@@ -88,7 +91,7 @@ impl Objects for Server {
     fn create(&self, name: String, bytes: Bytes) -> StoreFuture<'_, bool> {
         let created = self.request(|stored| {
             if stored.has_faults && stored.random.u8(..20) == 0 {
-                stored.late.push((name, bytes));
+                stored.delayed_writes.push((name, bytes));
                 return Err(lost());
             }
             let is_free = stored.ignores_conditions || !stored.objects.contains_key(&name);
@@ -139,7 +142,7 @@ fn config(url: &str) -> Result<S3Config, String> {
 
 fn broker(server: &Arc<Server>) -> S3 {
     let config = config("s3://bucket?endpoint=http://127.0.0.1:1").unwrap();
-    S3::on(Env::real(), &config, server.clone())
+    S3::with_objects(Env::real(), &config, server.clone())
 }
 
 fn claim(instance: u64, attempt: u64) -> Claim {
@@ -198,7 +201,7 @@ fn span(from: i64, to: i64) -> Span {
 }
 
 /// Claims the shard and writes until it is fenced. Returns the acknowledged offsets.
-async fn life(server: &Arc<Server>, instance: u64) -> Vec<(i64, u64)> {
+async fn run_broker(server: &Arc<Server>, instance: u64) -> Vec<(i64, u64)> {
     for _ in 0..instance * 30 {
         server.pause().await;
     }
@@ -259,14 +262,14 @@ async fn life(server: &Arc<Server>, instance: u64) -> Vec<(i64, u64)> {
 }
 
 #[tokio::test]
-async fn no_schedule_loses_an_acknowledged_row() {
+async fn no_schedule_loses_acknowledged_rows() {
     let seeds = std::env::var("FENCEPOST_S3_SEEDS").map_or(150, |it| it.parse().unwrap());
     for seed in 0..seeds {
         let server = Arc::new(Server::default());
         server.0.lock().random.seed(seed);
         broker(&server).attach("cluster").await.unwrap();
         server.0.lock().has_faults = true;
-        let acknowledged = join_all((1..6).map(|instance| life(&server, instance)))
+        let acknowledged = join_all((1..6).map(|instance| run_broker(&server, instance)))
             .await
             .concat();
         server.0.lock().has_faults = false;
@@ -291,7 +294,7 @@ async fn no_schedule_loses_an_acknowledged_row() {
 }
 
 #[tokio::test]
-async fn a_server_that_ignores_conditional_put_is_rejected_and_left_empty() {
+async fn server_ignoring_conditional_put_is_rejected_and_left_empty() {
     let server = Arc::new(Server::default());
     server.0.lock().ignores_conditions = true;
     let error = broker(&server).attach("cluster").await.unwrap_err();
@@ -303,7 +306,7 @@ async fn a_server_that_ignores_conditional_put_is_rejected_and_left_empty() {
 }
 
 #[tokio::test]
-async fn a_server_whose_listings_lag_is_rejected() {
+async fn server_with_lagging_listings_is_rejected() {
     let server = Arc::new(Server::default());
     server.0.lock().lists_nothing = true;
     let error = broker(&server).attach("cluster").await.unwrap_err();
@@ -311,7 +314,7 @@ async fn a_server_whose_listings_lag_is_rejected() {
 }
 
 #[tokio::test]
-async fn an_object_counts_as_stored_only_with_the_same_contents() {
+async fn existing_object_is_accepted_only_with_same_contents() {
     let objects: Arc<dyn Objects> = Arc::new(Server::default());
     let store = |bytes: &'static str| objects.store("name".to_owned(), bytes.into());
     store("first").await.unwrap();
@@ -321,13 +324,13 @@ async fn an_object_counts_as_stored_only_with_the_same_contents() {
 }
 
 #[test]
-fn an_object_stays_until_a_checkpoint_without_it_is_confirmed() {
+fn object_is_kept_until_checkpoint_without_it_is_confirmed() {
     use super::format::Id;
     let mut garbage = super::garbage::Garbage::default();
     assert!(!garbage.is_orphan(Id(1, 0)));
     garbage.confirm(Id(5, 1));
     garbage.add([Id(2, 0)], Id(7, 2));
-    garbage.note_stored(Id(7, 2));
+    garbage.record_stored(Id(7, 2));
     assert_eq!(garbage.deletable().count(), 0);
     let orphans = [1, 2, 6].map(|sequence| garbage.is_orphan(Id(sequence, 0)));
     assert_eq!(orphans, [true, false, false]);
@@ -388,7 +391,7 @@ fn malformed_urls_are_rejected() {
 }
 
 #[test]
-fn a_claim_that_missed_a_round_still_follows() {
+fn claim_with_stale_commit_number_is_applied() {
     let index = |token, round| {
         let mut index = super::format::Index::default();
         (index.position.token, index.position.round) = (Uuid::from_u128(token), round);

@@ -261,17 +261,17 @@ impl Batch {
     /// Copies the batch.
     pub fn with_log_append_time(&self, now_ms: i64) -> Self {
         let attributes = self.header.attributes | ATTRIBUTE_TIMESTAMP_TYPE;
-        self.restamped(attributes, now_ms)
+        self.with_timestamp_fields(attributes, now_ms)
     }
 
     /// This batch with CreateTime: bit 3 clear, `max_timestamp` as given, a new CRC. Copies the
     /// batch, unless nothing changes.
     pub fn with_create_time(&self, max_timestamp: i64) -> Self {
         let attributes = self.header.attributes & !ATTRIBUTE_TIMESTAMP_TYPE;
-        self.restamped(attributes, max_timestamp)
+        self.with_timestamp_fields(attributes, max_timestamp)
     }
 
-    fn restamped(&self, attributes: i16, max_timestamp: i64) -> Self {
+    fn with_timestamp_fields(&self, attributes: i16, max_timestamp: i64) -> Self {
         if attributes == self.header.attributes && max_timestamp == self.header.max_timestamp {
             return self.clone();
         }

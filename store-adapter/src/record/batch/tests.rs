@@ -37,7 +37,7 @@ fn assemble_writes_the_golden_bytes() {
 }
 
 #[test]
-fn fields_are_those_of_kafka_protocol() {
+fn header_fields_match_the_kafka_protocol_crate() {
     let records: Vec<_> = (0..5)
         .map(|offset| {
             let mut record = samples::oracle_record(offset);
@@ -68,7 +68,7 @@ fn fields_are_those_of_kafka_protocol() {
 }
 
 #[test]
-fn stamping_leaves_the_crc_right() {
+fn stamping_keeps_the_crc_valid() {
     let batch = samples::batch(3);
     let stamped = batch.stamp(1_234_567_890_123, LeaderEpoch(7));
     let again = Batch::parse(stamped.to_bytes()).unwrap();
@@ -100,7 +100,7 @@ fn timestamps_are_set_with_a_new_crc() {
 }
 
 #[test]
-fn every_prefix_and_every_suffix_is_refused() {
+fn truncated_or_extended_batch_is_rejected() {
     let bytes = samples::batch(2).bytes().clone();
     for cut in 0..bytes.len() {
         assert_eq!(Batch::parse(bytes.slice(..cut)), Err(BatchError::Truncated));
@@ -131,7 +131,7 @@ fn lengths_and_magic_are_checked_before_the_crc() {
 
 proptest! {
     #[test]
-    fn headers_read_what_was_written(
+    fn header_round_trips(
         base_offset: i64, leader_epoch: i32, attributes: i16, last_offset_delta: i32,
         times: (i64, i64), producer: (i64, i16, i32), records_count: i32,
     ) {
@@ -156,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn one_flipped_bit_is_found_unless_it_is_outside_the_crc(at in 0..GOLDEN.len(), bit in 0..8) {
+    fn bit_flip_is_detected_unless_outside_the_crc(at in 0..GOLDEN.len(), bit in 0..8) {
         let mut bytes = GOLDEN.to_vec();
         bytes[at] ^= 1_u8 << bit;
         let parsed = Batch::parse(bytes.into());
@@ -166,7 +166,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_is_an_error(noise in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn random_bytes_are_rejected(noise in prop::collection::vec(any::<u8>(), 0..200)) {
         prop_assert!(Batch::parse(noise.into()).is_err());
     }
 }

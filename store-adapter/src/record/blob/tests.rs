@@ -3,12 +3,12 @@ use proptest::prelude::*;
 use super::*;
 use crate::record::samples;
 
-fn one() -> Vec<u8> {
+fn valid_batch() -> Vec<u8> {
     samples::batch(2).bytes().to_vec()
 }
 
-fn with(at: usize, field: &[u8]) -> Vec<u8> {
-    let mut blob = one();
+fn patched(at: usize, field: &[u8]) -> Vec<u8> {
+    let mut blob = valid_batch();
     blob[at..at + field.len()].copy_from_slice(field);
     blob
 }
@@ -19,15 +19,15 @@ fn single(blob: &[u8]) -> Result<usize, BlobError> {
 
 #[test]
 fn one_whole_batch_is_accepted() {
-    assert_eq!(single_batch(&one(), true), Ok(&one()[..]));
+    assert_eq!(single_batch(&valid_batch(), true), Ok(&valid_batch()[..]));
 }
 
 #[test]
-fn nothing_whole_is_refused() {
+fn empty_or_truncated_blob_is_rejected() {
     assert_eq!(single(&[]), Err(BlobError::Empty));
-    for len in [1, 11, 12, 16, 17, 60, one().len() - 1] {
+    for len in [1, 11, 12, 16, 17, 60, valid_batch().len() - 1] {
         assert_eq!(
-            single(&one()[..len]),
+            single(&valid_batch()[..len]),
             Err(BlobError::Truncated),
             "{len} bytes"
         );
@@ -35,8 +35,8 @@ fn nothing_whole_is_refused() {
 }
 
 #[test]
-fn a_fragment_behind_the_batch_is_dropped() {
-    let whole = one();
+fn trailing_partial_batch_is_ignored() {
+    let whole = valid_batch();
     for len in [1, 8, 11, 12, 16, 17, 30, whole.len() - 1] {
         let blob = [&whole[..], &whole[..len]].concat();
         assert_eq!(single(&blob), Ok(whole.len()), "{len} bytes");
@@ -44,75 +44,81 @@ fn a_fragment_behind_the_batch_is_dropped() {
 }
 
 #[test]
-fn two_batches_are_refused() {
-    assert_eq!(single(&one().repeat(2)), Err(BlobError::SeveralBatches));
-    assert_eq!(single(&one().repeat(3)), Err(BlobError::SeveralBatches));
+fn multiple_batches_are_rejected() {
+    assert_eq!(
+        single(&valid_batch().repeat(2)),
+        Err(BlobError::SeveralBatches)
+    );
+    assert_eq!(
+        single(&valid_batch().repeat(3)),
+        Err(BlobError::SeveralBatches)
+    );
 }
 
 #[test]
-fn lengths_that_no_batch_has_are_refused() {
+fn invalid_batch_length_is_rejected() {
     for length in [-5, -1, 0, 13, i32::MIN] {
         assert_eq!(
-            single(&with(8, &length.to_be_bytes())),
+            single(&patched(8, &length.to_be_bytes())),
             Err(BlobError::BadLength(length))
         );
     }
     // The length extends past the end of the input.
-    let whole = i32::try_from(one().len()).unwrap() - 12;
+    let whole = i32::try_from(valid_batch().len()).unwrap() - 12;
     for length in [whole + 1, i32::MAX] {
         assert_eq!(
-            single(&with(8, &length.to_be_bytes())),
+            single(&patched(8, &length.to_be_bytes())),
             Err(BlobError::Truncated)
         );
     }
 }
 
 #[test]
-fn a_length_without_room_for_the_header_is_refused() {
-    let length_14 = &with(8, &14_i32.to_be_bytes())[..26];
+fn length_too_short_for_a_header_is_rejected() {
+    let length_14 = &patched(8, &14_i32.to_be_bytes())[..26];
     assert_eq!(single(length_14), Err(BlobError::NoHeader(26)));
-    let length_38 = &with(8, &38_i32.to_be_bytes())[..50];
+    let length_38 = &patched(8, &38_i32.to_be_bytes())[..50];
     assert_eq!(single(length_38), Err(BlobError::NoHeader(50)));
     // This one passes here, and is rejected later by `Batch::parse`.
-    let length_48 = &with(8, &48_i32.to_be_bytes())[..60];
+    let length_48 = &patched(8, &48_i32.to_be_bytes())[..60];
     assert_eq!(single(length_48), Ok(60));
 }
 
 #[test]
-fn magic_decides_the_format() {
+fn unknown_or_old_magic_is_rejected() {
     for magic in [3, 127, -1, -128] {
         let [byte] = i8::to_be_bytes(magic);
         assert_eq!(
-            single(&with(16, &[byte])),
+            single(&patched(16, &[byte])),
             Err(BlobError::UnknownMagic(magic))
         );
     }
-    assert_eq!(single(&with(16, &[0])), Err(BlobError::OldMagic(0)));
-    assert_eq!(single(&with(16, &[1])), Err(BlobError::OldMagic(1)));
+    assert_eq!(single(&patched(16, &[0])), Err(BlobError::OldMagic(0)));
+    assert_eq!(single(&patched(16, &[1])), Err(BlobError::OldMagic(1)));
 }
 
 #[test]
-fn zstd_is_refused_before_a_second_batch() {
-    let zstd = with(21, &[0, 4]);
+fn zstd_error_takes_precedence_over_a_second_batch() {
+    let zstd = patched(21, &[0, 4]);
     assert_eq!(single_batch(&zstd, true).map(<[u8]>::len), Ok(zstd.len()));
     assert_eq!(single_batch(&zstd, false), Err(BlobError::Zstd));
     assert_eq!(single_batch(&zstd.repeat(2), false), Err(BlobError::Zstd));
-    assert!(single_batch(&with(21, &[0, 3]), false).is_ok());
+    assert!(single_batch(&patched(21, &[0, 3]), false).is_ok());
 }
 
 #[test]
-fn garbage_behind_the_batch_is_judged_like_a_batch() {
-    let bad_length = [one(), with(8, &[0, 0, 0, 1])].concat();
+fn trailing_garbage_is_validated_as_a_batch() {
+    let bad_length = [valid_batch(), patched(8, &[0, 0, 0, 1])].concat();
     assert_eq!(single(&bad_length), Err(BlobError::BadLength(1)));
-    let bad_magic = [one(), with(16, &[9])].concat();
+    let bad_magic = [valid_batch(), patched(16, &[9])].concat();
     assert_eq!(single(&bad_magic), Err(BlobError::UnknownMagic(9)));
 }
 
 #[test]
-fn batches_ends_after_an_error() {
-    let blob = [one(), with(16, &[9]), one()].concat();
+fn iteration_stops_after_an_error() {
+    let blob = [valid_batch(), patched(16, &[9]), valid_batch()].concat();
     let mut batches = Batches::new(&blob);
-    assert_eq!(batches.next(), Some(Ok(&one()[..])));
+    assert_eq!(batches.next(), Some(Ok(&valid_batch()[..])));
     assert_eq!(batches.next(), Some(Err(BlobError::UnknownMagic(9))));
     assert_eq!(batches.next(), None);
 }
@@ -126,7 +132,7 @@ proptest! {
         for count in &counts {
             blob.extend(samples::batch(*count).bytes());
         }
-        blob.extend(&one()[..cut]);
+        blob.extend(&valid_batch()[..cut]);
         let found: Vec<usize> =
             Batches::new(&blob).map(|batch| batch.unwrap().len()).collect();
         let expected: Vec<usize> =
@@ -135,7 +141,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_never_panics(mut noise in prop::collection::vec(any::<u8>(), 0..300), sane: bool) {
+    fn random_bytes_never_panic(mut noise in prop::collection::vec(any::<u8>(), 0..300), sane: bool) {
         if sane && noise.len() > 16 {
             noise[8..12].copy_from_slice(&60_i32.to_be_bytes());
             noise[16] = 2;

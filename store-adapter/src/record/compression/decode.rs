@@ -5,7 +5,7 @@ use std::io::{self, Cursor, ErrorKind, Read};
 
 use flate2::bufread::GzDecoder;
 
-use super::{SNAPPY_JAVA_HEADER, UnpackError, unpack_error};
+use super::{CompressionError, SNAPPY_JAVA_HEADER, compression_error};
 
 /// Largest window of a zstd frame, as a power of two. Level 22 uses it, and it is libzstd's own
 /// limit. Memory of the window is touched only as far as output is written.
@@ -24,19 +24,19 @@ pub(crate) struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     /// A stream that fails once it has more than `max` bytes.
-    pub(crate) fn new(codec: u8, records: &'a [u8], max: usize) -> Result<Self, UnpackError> {
+    pub(crate) fn new(codec: u8, records: &'a [u8], max: usize) -> Result<Self, CompressionError> {
         let stream: Box<dyn Read + 'a> = match codec {
             0 => Box::new(records),
             1 => Box::new(Gzip(GzDecoder::new(records))),
             2 => Box::new(Snappy::new(records, max)),
-            3 => Box::new(lz4::Decoder::new(NoEnd(records)).map_err(unpack_error)?),
+            3 => Box::new(lz4::Decoder::new(FailAtEof(records)).map_err(compression_error)?),
             4 => {
-                let mut decoder = zstd::Decoder::with_buffer(records).map_err(unpack_error)?;
+                let mut decoder = zstd::Decoder::with_buffer(records).map_err(compression_error)?;
                 let limited = decoder.window_log_max(ZSTD_WINDOW_LOG_MAX);
-                limited.map_err(unpack_error)?;
+                limited.map_err(compression_error)?;
                 Box::new(decoder)
             }
-            codec => return Err(UnpackError::UnknownCodec(codec)),
+            codec => return Err(CompressionError::UnknownCodec(codec)),
         };
         Ok(Self {
             stream,
@@ -47,23 +47,23 @@ impl<'a> Decoder<'a> {
     }
 
     /// Appends the next `len` bytes to `out`, or fewer at the end of the stream.
-    pub(crate) fn append(&mut self, out: &mut Vec<u8>, len: usize) -> Result<(), UnpackError> {
+    pub(crate) fn append(&mut self, out: &mut Vec<u8>, len: usize) -> Result<(), CompressionError> {
         if self.ended {
             return Ok(());
         }
         // One byte past the limit shows that the stream exceeds it.
         let len = len.min(self.max.saturating_sub(self.total).saturating_add(1));
         let mut part = (&mut self.stream).take(len as u64);
-        let read = part.read_to_end(out).map_err(unpack_error)?;
+        let read = part.read_to_end(out).map_err(compression_error)?;
         self.ended = read < len;
         self.total += read;
         self.check(0)
     }
 
     /// Fails if `more` bytes would exceed the limit.
-    pub(crate) fn check(&self, more: usize) -> Result<(), UnpackError> {
+    pub(crate) fn check(&self, more: usize) -> Result<(), CompressionError> {
         if self.total.saturating_add(more) > self.max {
-            return Err(UnpackError::TooLarge { max: self.max });
+            return Err(CompressionError::TooLarge { max: self.max });
         }
         Ok(())
     }
@@ -92,9 +92,9 @@ impl Read for Gzip<'_> {
 
 /// Input whose end is an error. The lz4 decoder would take a truncated frame for a complete one,
 /// and a Java consumer stops at such a batch.
-struct NoEnd<'a>(&'a [u8]);
+struct FailAtEof<'a>(&'a [u8]);
 
-impl Read for NoEnd<'_> {
+impl Read for FailAtEof<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.0.is_empty() {
             return Err(ErrorKind::UnexpectedEof.into());
@@ -141,7 +141,9 @@ impl<'a> Snappy<'a> {
         let block = self.split_block().ok_or(ErrorKind::UnexpectedEof)?;
         let len = snap::raw::decompress_len(block)?;
         if len > self.max {
-            return Err(io::Error::other(UnpackError::TooLarge { max: self.max }));
+            return Err(io::Error::other(CompressionError::TooLarge {
+                max: self.max,
+            }));
         }
         if len / SNAPPY_RATIO_MAX > block.len() {
             let why = format!(

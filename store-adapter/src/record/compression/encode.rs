@@ -6,7 +6,7 @@ use bytes::Bytes;
 use lz4::liblz4::BlockChecksum;
 use lz4::{BlockMode, BlockSize, ContentChecksum};
 
-use super::{SNAPPY_JAVA_HEADER, UnpackError, unpack_error};
+use super::{CompressionError, SNAPPY_JAVA_HEADER, compression_error};
 use crate::record::batch::{Batch, BatchHeader};
 
 /// Uncompressed bytes of one snappy block.
@@ -37,12 +37,16 @@ impl Compression {
     }
 
     /// A batch with `header`, but for its codec, and the uncompressed `records`.
-    pub fn batch(self, mut header: BatchHeader, records: &Bytes) -> Result<Batch, UnpackError> {
+    pub fn batch(
+        self,
+        mut header: BatchHeader,
+        records: &Bytes,
+    ) -> Result<Batch, CompressionError> {
         header.attributes = header.attributes & !CODEC_BITS | i16::from(self.codec);
         Ok(Batch::assemble(header, &self.compress(records)?))
     }
 
-    pub(crate) fn compress(self, records: &Bytes) -> Result<Bytes, UnpackError> {
+    pub(crate) fn compress(self, records: &Bytes) -> Result<Bytes, CompressionError> {
         let compressed = match self.codec {
             0 => return Ok(records.clone()),
             1 => gzip(records, self.level.unwrap_or(-1)),
@@ -50,9 +54,9 @@ impl Compression {
             3 => lz4(records, self.level.unwrap_or(LZ4_FAST)),
             // Knowing the size keeps the tables of high levels small.
             4 => zstd::bulk::compress(records, self.level.unwrap_or(3)),
-            codec => return Err(UnpackError::UnknownCodec(codec)),
+            codec => return Err(CompressionError::UnknownCodec(codec)),
         };
-        compressed.map(Bytes::from).map_err(unpack_error)
+        compressed.map(Bytes::from).map_err(compression_error)
     }
 }
 

@@ -13,16 +13,22 @@ pub(crate) use self::decode::Decoder;
 pub use self::encode::Compression;
 use crate::record::batch::BatchHeader;
 
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    CompressionError as UnpackError, DECOMPRESSED_MAX as UNPACKED_MAX, decompress as unpack,
+};
+
 /// The most bytes that the records of one batch may have after decompression. Kafka has no limit;
 /// a batch as sent is at most `max.message.bytes`.
-pub const UNPACKED_MAX: usize = 64 << 20;
+pub const DECOMPRESSED_MAX: usize = 64 << 20;
 
 /// Starts a stream of `snappy-java`: its magic, then two version numbers.
 const SNAPPY_JAVA_HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 
 /// Why records could not be decompressed or compressed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum UnpackError {
+pub enum CompressionError {
     /// A codec that is not defined.
     #[error("unknown compression codec {0}")]
     UnknownCodec(u8),
@@ -39,7 +45,11 @@ pub enum UnpackError {
 
 /// The records of a batch, decompressed: at most `max` bytes. `records` is everything after its
 /// header, and is returned as it is when the batch is not compressed.
-pub fn unpack(header: &BatchHeader, records: &Bytes, max: usize) -> Result<Bytes, UnpackError> {
+pub fn decompress(
+    header: &BatchHeader,
+    records: &Bytes,
+    max: usize,
+) -> Result<Bytes, CompressionError> {
     if header.compression() == 0 {
         return Ok(records.clone());
     }
@@ -49,9 +59,9 @@ pub fn unpack(header: &BatchHeader, records: &Bytes, max: usize) -> Result<Bytes
 }
 
 /// Unwraps an error of ours that passed through [`io::Read`]; any other means corruption.
-fn unpack_error(error: io::Error) -> UnpackError {
+fn compression_error(error: io::Error) -> CompressionError {
     let ours = error.downcast();
-    ours.unwrap_or_else(|error| UnpackError::Damaged(error.to_string()))
+    ours.unwrap_or_else(|error| CompressionError::Damaged(error.to_string()))
 }
 
 #[cfg(test)]

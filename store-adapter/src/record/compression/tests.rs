@@ -53,8 +53,8 @@ fn java_snappy(plain: &[u8]) -> Vec<u8> {
     framed
 }
 
-type Pack = fn(&[u8]) -> Vec<u8>;
-const CODECS: [(i16, Pack); 5] = [
+type CompressFn = fn(&[u8]) -> Vec<u8>;
+const CODECS: [(i16, CompressFn); 5] = [
     (1, gzip),
     (2, raw_snappy),
     (2, java_snappy),
@@ -69,55 +69,64 @@ fn plain() -> Vec<u8> {
 }
 
 #[test]
-fn every_codec_comes_back() {
-    for (codec, pack) in CODECS {
-        let packed = Bytes::from(pack(&plain()));
-        assert!(packed.len() < plain().len());
-        let unpacked = unpack(&header(codec), &packed, UNPACKED_MAX).unwrap();
-        assert_eq!(&unpacked[..], &plain()[..], "codec {codec}");
+fn every_codec_decompresses() {
+    for (codec, compress) in CODECS {
+        let compressed = Bytes::from(compress(&plain()));
+        assert!(compressed.len() < plain().len());
+        let decompressed = decompress(&header(codec), &compressed, DECOMPRESSED_MAX).unwrap();
+        assert_eq!(&decompressed[..], &plain()[..], "codec {codec}");
     }
     let plain = Bytes::from(plain());
-    assert_eq!(unpack(&header(0), &plain, 1).unwrap(), plain);
+    assert_eq!(decompress(&header(0), &plain, 1).unwrap(), plain);
 }
 
 #[test]
-fn what_is_packed_here_comes_back() {
+fn compression_round_trips() {
     for codec in 0..5_u8 {
-        let packed = Compression::new(codec).compress(&plain().into()).unwrap();
-        assert!(codec == 0 || packed.len() < plain().len(), "codec {codec}");
-        let unpacked = unpack(&header(codec.into()), &packed, UNPACKED_MAX).unwrap();
-        assert_eq!(&unpacked[..], &plain()[..], "codec {codec}");
+        let compressed = Compression::new(codec).compress(&plain().into()).unwrap();
+        assert!(
+            codec == 0 || compressed.len() < plain().len(),
+            "codec {codec}"
+        );
+        let decompressed =
+            decompress(&header(codec.into()), &compressed, DECOMPRESSED_MAX).unwrap();
+        assert_eq!(&decompressed[..], &plain()[..], "codec {codec}");
     }
 }
 
 #[test]
-fn frames_one_behind_the_other_are_one_stream() {
-    for (codec, pack) in [(1, gzip as Pack), (2, java_snappy), (4, zstd)] {
-        let two = Bytes::from([pack(b"one "), pack(b"two")].concat());
-        let unpacked = unpack(&header(codec), &two, 100).unwrap();
-        assert_eq!(&unpacked[..], b"one two", "codec {codec}");
+fn concatenated_frames_decompress_as_one_stream() {
+    for (codec, compress) in [(1, gzip as CompressFn), (2, java_snappy), (4, zstd)] {
+        let two = Bytes::from([compress(b"one "), compress(b"two")].concat());
+        let decompressed = decompress(&header(codec), &two, 100).unwrap();
+        assert_eq!(&decompressed[..], b"one two", "codec {codec}");
     }
 }
 
 #[test]
 fn padding_after_gzip_is_ignored_as_in_java() {
     let padded = Bytes::from([gzip(b"one"), vec![0; 9]].concat());
-    assert_eq!(&unpack(&header(1), &padded, 100).unwrap()[..], b"one");
+    assert_eq!(&decompress(&header(1), &padded, 100).unwrap()[..], b"one");
 }
 
 #[test]
 fn lz4_without_its_end_mark_is_rejected() {
     let whole = Compression::new(3).compress(&plain().into()).unwrap();
     assert!(whole.ends_with(&[0; 4]));
-    let error = unpack(&header(3), &whole.slice(..whole.len() - 4), UNPACKED_MAX).unwrap_err();
-    assert!(matches!(error, UnpackError::Damaged(_)), "{error}");
+    let error = decompress(
+        &header(3),
+        &whole.slice(..whole.len() - 4),
+        DECOMPRESSED_MAX,
+    )
+    .unwrap_err();
+    assert!(matches!(error, CompressionError::Damaged(_)), "{error}");
 }
 
 #[test]
 fn the_window_of_zstd_level_22_is_accepted() {
     // A streamed frame with a window of 128 MiB and one raw block.
     let frame = Bytes::from_static(b"\x28\xb5\x2f\xfd\x00\x88\x19\x00\x00one");
-    assert_eq!(&unpack(&header(4), &frame, 100).unwrap()[..], b"one");
+    assert_eq!(&decompress(&header(4), &frame, 100).unwrap()[..], b"one");
 }
 
 #[test]
@@ -135,43 +144,46 @@ fn a_higher_level_compresses_better() {
 }
 
 #[test]
-fn a_limit_stops_it() {
+fn decompression_stops_at_the_size_limit() {
     let bomb = vec![0; 1 << 20];
-    for (codec, pack) in CODECS {
-        let packed = Bytes::from(pack(&bomb));
+    for (codec, compress) in CODECS {
+        let compressed = Bytes::from(compress(&bomb));
         let max = (1 << 20) - 1;
-        let refused = unpack(&header(codec), &packed, max).unwrap_err();
-        assert_eq!(refused, UnpackError::TooLarge { max }, "codec {codec}");
-        assert!(unpack(&header(codec), &packed, 1 << 20).is_ok());
+        let error = decompress(&header(codec), &compressed, max).unwrap_err();
+        assert_eq!(error, CompressionError::TooLarge { max }, "codec {codec}");
+        assert!(decompress(&header(codec), &compressed, 1 << 20).is_ok());
     }
 }
 
 #[test]
-fn a_length_that_is_only_claimed_costs_nothing() {
+fn impossible_snappy_length_is_rejected() {
     // A block of two bytes that claims 32 MiB.
     let claim = Bytes::from_static(b"\x80\x80\x80\x10\x00");
-    let refused = unpack(&header(2), &claim, UNPACKED_MAX).unwrap_err();
-    assert!(matches!(refused, UnpackError::Damaged(_)), "{refused}");
+    let error = decompress(&header(2), &claim, DECOMPRESSED_MAX).unwrap_err();
+    assert!(matches!(error, CompressionError::Damaged(_)), "{error}");
 }
 
 #[test]
-fn undefined_codecs_and_cut_ends_are_refused() {
+fn unknown_codec_or_truncated_input_is_rejected() {
     for codec in 5..8 {
-        let refused = unpack(&header(codec), &Bytes::from_static(b"x"), 100).unwrap_err();
+        let error = decompress(&header(codec), &Bytes::from_static(b"x"), 100).unwrap_err();
         let number = u8::try_from(codec).unwrap();
-        assert_eq!(refused, UnpackError::UnknownCodec(number));
+        assert_eq!(error, CompressionError::UnknownCodec(number));
     }
-    for (codec, pack) in CODECS {
-        let packed = Bytes::from(pack(&plain()));
-        let cut = packed.slice(..packed.len() - 5);
-        let refused = unpack(&header(codec), &cut, UNPACKED_MAX).unwrap_err();
-        assert!(matches!(refused, UnpackError::Damaged(_)), "codec {codec}");
+    for (codec, compress) in CODECS {
+        let compressed = Bytes::from(compress(&plain()));
+        let cut = compressed.slice(..compressed.len() - 5);
+        let error = decompress(&header(codec), &cut, DECOMPRESSED_MAX).unwrap_err();
+        assert!(
+            matches!(error, CompressionError::Damaged(_)),
+            "codec {codec}"
+        );
     }
 }
 
 proptest! {
     #[test]
-    fn no_bytes_make_it_panic_or_pass_the_limit(
+    fn random_bytes_never_panic_or_exceed_the_limit(
         codec in 0_i16..8,
         prefix in prop::sample::select(vec![
             &b""[..],
@@ -183,8 +195,8 @@ proptest! {
         noise in prop::collection::vec(any::<u8>(), 0..200),
     ) {
         let bytes = Bytes::from([prefix, &noise].concat());
-        if let Ok(unpacked) = unpack(&header(codec), &bytes, 1000) {
-            prop_assert!(unpacked.len() <= 1000 || codec == 0);
+        if let Ok(decompressed) = decompress(&header(codec), &bytes, 1000) {
+            prop_assert!(decompressed.len() <= 1000 || codec == 0);
         }
     }
 }

@@ -17,7 +17,7 @@ fn batch(marker: EndTxnMarker) -> Batch {
 }
 
 #[test]
-fn markers_without_number_are_those_of_kafka_protocol() {
+fn marker_without_txn_seq_matches_the_kafka_protocol_crate() {
     for (commit, kind) in [(false, 0), (true, 1)] {
         let mut record = samples::oracle_record(0);
         record.transactional = true;
@@ -37,7 +37,7 @@ fn markers_without_number_are_those_of_kafka_protocol() {
 }
 
 #[test]
-fn a_number_is_a_header_of_the_record() {
+fn txn_seq_is_stored_in_a_record_header() {
     let ours = batch(marker(true, Some(0x0102_0304_0506_0708)));
     assert_eq!(ours.bytes().len(), 98);
     let payload = &ours.bytes()[HEADER_LEN..];
@@ -48,7 +48,7 @@ fn a_number_is_a_header_of_the_record() {
 }
 
 #[test]
-fn what_is_no_marker_reads_as_none() {
+fn non_marker_reads_as_none() {
     assert_eq!(EndTxnMarker::read(samples::batch(1).bytes()), None);
     let whole = batch(marker(true, Some(9)));
     for cut in 0..whole.bytes().len() {
@@ -72,7 +72,7 @@ fn what_is_no_marker_reads_as_none() {
 
 proptest! {
     #[test]
-    fn markers_read_what_was_written(
+    fn marker_round_trips(
         commit: bool, coordinator_epoch: i32, txn_seq: Option<u64>,
         producer: (i64, i16), now_ms: i64,
     ) {
@@ -86,7 +86,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_never_panics(noise in prop::collection::vec(any::<u8>(), 0..40)) {
+    fn random_bytes_never_panic(noise in prop::collection::vec(any::<u8>(), 0..40)) {
         let mut header = *batch(marker(true, None)).header();
         header.records_count = 1;
         let read = EndTxnMarker::read(Batch::assemble(header, &noise).bytes());

@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 pub use self::stream::walk;
 use crate::record::batch::{BatchHeader, HEADER_LEN};
-use crate::record::compression::{UNPACKED_MAX, unpack};
+use crate::record::compression::{DECOMPRESSED_MAX, decompress};
 
 /// Fewest bytes of a record: length, attributes, two deltas, two lengths, header count.
 const RECORD_MIN: usize = 7;
@@ -122,16 +122,16 @@ impl<'a> Records<'a> {
             let fault = RecordFault::Compressed;
             return Err(RecordError { index: 0, fault });
         }
-        Self::unpacked(header, records)
+        Self::decompressed(header, records)
     }
 
     /// Like [`Records::new`], but ignores the codec: `records` must already be decompressed.
-    pub fn unpacked(header: &BatchHeader, records: &'a [u8]) -> Result<Self, RecordError> {
-        let refuse = |fault| Err(RecordError { index: 0, fault });
+    pub fn decompressed(header: &BatchHeader, records: &'a [u8]) -> Result<Self, RecordError> {
+        let reject = |fault| Err(RecordError { index: 0, fault });
         let count = header.records_count;
         let fits = usize::try_from(count).is_ok_and(|count| count <= records.len() / RECORD_MIN);
         if !fits {
-            return refuse(RecordFault::Count(count));
+            return reject(RecordFault::Count(count));
         }
         Ok(Self {
             input: Input(records),
@@ -140,6 +140,11 @@ impl<'a> Records<'a> {
             base_timestamp: header.base_timestamp,
             append_time: header.is_log_append_time().then_some(header.max_timestamp),
         })
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn unpacked(header: &BatchHeader, records: &'a [u8]) -> Result<Self, RecordError> {
+        Self::decompressed(header, records)
     }
 
     fn record(&mut self) -> Result<Record<'a>, RecordFault> {
@@ -214,10 +219,10 @@ pub fn first_at_or_after(batch: &Bytes, timestamp_ms: i64, from: i64) -> Option<
         return None;
     }
     let reaches = |(_, timestamp): &(i64, i64)| *timestamp >= timestamp_ms;
-    if let Some(known) = all_alike(&header, from) {
+    if let Some(known) = log_append_time_match(&header, from) {
         return known.filter(reaches);
     }
-    let Some(records) = unpacked(&header, batch) else {
+    let Some(records) = decompress_records(&header, batch) else {
         let first_fits = header.base_timestamp >= timestamp_ms && from <= header.base_offset;
         let timestamp = if first_fits {
             header.base_timestamp
@@ -226,8 +231,8 @@ pub fn first_at_or_after(batch: &Bytes, timestamp_ms: i64, from: i64) -> Option<
         };
         return Some((header.base_offset.max(from), timestamp));
     };
-    let mut places = places(&header, &records, from)?;
-    places.find(reaches)
+    let mut entries = timestamped_offsets(&header, &records, from)?;
+    entries.find(reaches)
 }
 
 /// The offset and timestamp of the first record with the largest timestamp, among those of a stored
@@ -235,14 +240,14 @@ pub fn first_at_or_after(batch: &Bytes, timestamp_ms: i64, from: i64) -> Option<
 /// result comes from its header.
 pub fn first_of_largest(batch: &Bytes, from: i64) -> Option<(i64, i64)> {
     let header = BatchHeader::read(batch).ok()?;
-    if let Some(known) = all_alike(&header, from) {
+    if let Some(known) = log_append_time_match(&header, from) {
         return known;
     }
-    let Some(records) = unpacked(&header, batch) else {
+    let Some(records) = decompress_records(&header, batch) else {
         return Some((header.base_offset.max(from), header.max_timestamp));
     };
-    let places = places(&header, &records, from)?;
-    places.reduce(|best, place| if place.1 > best.1 { place } else { best })
+    let entries = timestamped_offsets(&header, &records, from)?;
+    entries.reduce(|best, entry| if entry.1 > best.1 { entry } else { best })
 }
 
 /// With LogAppendTime, all records share one timestamp: returns the first at or after `from`, if
@@ -251,33 +256,33 @@ pub fn first_of_largest(batch: &Bytes, from: i64) -> Option<(i64, i64)> {
     clippy::option_option,
     reason = "whether they are alike, and whether there is one"
 )]
-fn all_alike(header: &BatchHeader, from: i64) -> Option<Option<(i64, i64)>> {
+fn log_append_time_match(header: &BatchHeader, from: i64) -> Option<Option<(i64, i64)>> {
     let last = header
         .base_offset
         .saturating_add(header.last_offset_delta.into());
-    let place = (header.base_offset.max(from), header.max_timestamp);
+    let entry = (header.base_offset.max(from), header.max_timestamp);
     header
         .is_log_append_time()
-        .then(|| (from <= last).then_some(place))
+        .then(|| (from <= last).then_some(entry))
 }
 
-fn unpacked(header: &BatchHeader, batch: &Bytes) -> Option<Bytes> {
-    unpack(header, &batch.slice(HEADER_LEN..), UNPACKED_MAX).ok()
+fn decompress_records(header: &BatchHeader, batch: &Bytes) -> Option<Bytes> {
+    decompress(header, &batch.slice(HEADER_LEN..), DECOMPRESSED_MAX).ok()
 }
 
 /// Offsets and timestamps of the records from `from` on.
-fn places<'a>(
+fn timestamped_offsets<'a>(
     header: &BatchHeader,
     records: &'a [u8],
     from: i64,
 ) -> Option<impl Iterator<Item = (i64, i64)> + use<'a>> {
     let base = header.base_offset;
-    let records = Records::unpacked(header, records).ok()?;
-    let place = move |record: Record<'_>| {
+    let records = Records::decompressed(header, records).ok()?;
+    let entry = move |record: Record<'_>| {
         let offset = base.saturating_add(record.offset_delta.into());
         (offset, record.timestamp)
     };
-    let all = records.map_while(Result::ok).map(place);
+    let all = records.map_while(Result::ok).map(entry);
     Some(all.filter(move |(offset, _)| *offset >= from))
 }
 

@@ -2,10 +2,10 @@
 
 use super::{Input, Record, RecordError, RecordFault, Records};
 use crate::record::batch::BatchHeader;
-use crate::record::compression::{Decoder, UnpackError};
+use crate::record::compression::{CompressionError, Decoder};
 
 /// Bytes that are decompressed at a time, unless one record needs more.
-const PART: usize = 64 << 10;
+const CHUNK: usize = 64 << 10;
 /// Most bytes of the length that starts a record.
 const LENGTH_MAX: usize = 5;
 
@@ -15,7 +15,7 @@ const LENGTH_MAX: usize = 5;
 /// # Errors
 /// The first error of `visit`, a malformed record, or more than `max` bytes. A record that claims
 /// to exceed `max` is rejected before it is decompressed.
-pub fn walk<E: From<UnpackError> + From<RecordError>>(
+pub fn walk<E: From<CompressionError> + From<RecordError>>(
     header: &BatchHeader,
     records: &[u8],
     max: usize,
@@ -64,21 +64,21 @@ struct Window<'a> {
 impl Window<'_> {
     /// At least `len` unconsumed bytes, or fewer at the end of the stream.
     #[inline]
-    fn peek(&mut self, len: usize) -> Result<&[u8], UnpackError> {
+    fn peek(&mut self, len: usize) -> Result<&[u8], CompressionError> {
         if self.bytes.len() - self.at < len {
             self.refill(len)?;
         }
         Ok(&self.bytes[self.at..])
     }
 
-    fn refill(&mut self, len: usize) -> Result<(), UnpackError> {
+    fn refill(&mut self, len: usize) -> Result<(), CompressionError> {
         self.bytes.drain(..self.at);
         self.at = 0;
         let missing = len - self.bytes.len();
         if len > LENGTH_MAX {
             self.decoder.check(missing)?;
         }
-        let more = missing.max(PART);
+        let more = missing.max(CHUNK);
         self.bytes.reserve(more);
         self.decoder.append(&mut self.bytes, more)
     }
@@ -106,7 +106,7 @@ mod tests {
     }
 
     /// The lengths of the values.
-    fn walked(
+    fn value_lengths(
         codec: u8,
         count: usize,
         plain: &[u8],
@@ -130,26 +130,26 @@ mod tests {
     #[test]
     fn a_record_that_claims_to_exceed_the_limit_is_not_decompressed() {
         let start = &record(1 << 20)[..20];
-        let too_large = UnpackError::TooLarge { max: 1 << 19 };
-        assert_eq!(walked(4, 1, start, 1 << 19), Err(too_large.into()));
+        let too_large = CompressionError::TooLarge { max: 1 << 19 };
+        assert_eq!(value_lengths(4, 1, start, 1 << 19), Err(too_large.into()));
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(40))]
 
         #[test]
-        fn records_of_any_size_cross_the_parts(
+        fn records_of_any_size_span_chunks(
             codec in 0_u8..5,
-            lens in prop::collection::vec(prop_oneof![0_usize..70, 0..2 * PART], 1..8),
+            lens in prop::collection::vec(prop_oneof![0_usize..70, 0..2 * CHUNK], 1..8),
         ) {
             let plain: Vec<u8> = lens.iter().flat_map(|len| record(*len)).collect();
             let (count, max) = (lens.len(), plain.len());
-            prop_assert_eq!(walked(codec, count, &plain, max), Ok(lens));
-            let too_large = UnpackError::TooLarge { max: max - 1 };
-            prop_assert_eq!(walked(codec, count, &plain, max - 1), Err(too_large.into()));
+            prop_assert_eq!(value_lengths(codec, count, &plain, max), Ok(lens));
+            let too_large = CompressionError::TooLarge { max: max - 1 };
+            prop_assert_eq!(value_lengths(codec, count, &plain, max - 1), Err(too_large.into()));
             let cut = &plain[..max - 1];
             for (count, plain) in [(count + 1, &plain[..]), (count - 1, &plain), (count, cut)] {
-                let outcome = walked(codec, count, plain, max);
+                let outcome = value_lengths(codec, count, plain, max);
                 prop_assert!(matches!(outcome, Err(RebuildError::Record(_))));
             }
         }

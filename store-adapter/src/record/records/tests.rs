@@ -15,12 +15,12 @@ fn walk(header: &BatchHeader, records: &[u8]) -> Result<usize, RecordError> {
     Ok(count)
 }
 
-fn one(record: &[u8]) -> Result<usize, RecordFault> {
+fn parse_one(record: &[u8]) -> Result<usize, RecordFault> {
     walk(&samples::header(1), record).map_err(|error| error.fault)
 }
 
 #[test]
-fn the_count_must_be_what_is_there() {
+fn header_count_must_match_the_records() {
     let two = [framed(&body(0, None, None)), framed(&body(1, None, None))].concat();
     let counted = |count| walk(&samples::header(count), &two);
     assert_eq!(counted(2), Ok(2));
@@ -46,21 +46,30 @@ fn the_count_must_be_what_is_there() {
 
 #[test]
 fn lengths_must_fit() {
-    assert_eq!(one(&framed(&body(0, Some(b"k"), Some(b"v")))), Ok(1));
+    assert_eq!(parse_one(&framed(&body(0, Some(b"k"), Some(b"v")))), Ok(1));
     // The record length is negative, or extends past the batch.
-    assert_eq!(one(&[1, 0, 0, 0, 1, 1, 0]), Err(RecordFault::Length));
-    assert_eq!(one(&[0x7e, 0, 0, 0, 1, 1, 0]), Err(RecordFault::Length));
+    assert_eq!(parse_one(&[1, 0, 0, 0, 1, 1, 0]), Err(RecordFault::Length));
+    assert_eq!(
+        parse_one(&[0x7e, 0, 0, 0, 1, 1, 0]),
+        Err(RecordFault::Length)
+    );
     // The key or value extends past the record.
-    assert_eq!(one(&framed(&[0, 0, 0, 100, 1, 0])), Err(RecordFault::Field));
-    assert_eq!(one(&framed(&[0, 0, 0, 1, 100, 0])), Err(RecordFault::Field));
+    assert_eq!(
+        parse_one(&framed(&[0, 0, 0, 100, 1, 0])),
+        Err(RecordFault::Field)
+    );
+    assert_eq!(
+        parse_one(&framed(&[0, 0, 0, 1, 100, 0])),
+        Err(RecordFault::Field)
+    );
     // Trailing bytes after the last field.
     let longer = [&body(0, None, None)[..], &[0]].concat();
-    assert_eq!(one(&framed(&longer)), Err(RecordFault::LeftOver));
+    assert_eq!(parse_one(&framed(&longer)), Err(RecordFault::LeftOver));
     // The record ends before one of its fields.
     for len in 0..6 {
         let cut = framed(&body(0, None, None)[..len]);
         let padded = [&cut[..], &[0; 8]].concat();
-        assert!(one(&padded).is_err(), "{len}");
+        assert!(parse_one(&padded).is_err(), "{len}");
     }
 }
 
@@ -83,7 +92,7 @@ fn headers_are_checked() {
         let mut record = body(0, None, None);
         record.truncate(record.len() - 1);
         record.put_slice(bytes);
-        one(&framed(&record))
+        parse_one(&framed(&record))
     };
     assert_eq!(headers(&[2, 2, b'k', 2, b'v']), Ok(1));
     assert_eq!(headers(&[2, 2, b'k', 1]), Ok(1));
@@ -99,8 +108,8 @@ fn headers_are_checked() {
 fn varints_are_bounded() {
     // A six-byte length is too long. A timestamp may have ten bytes, but not eleven.
     let six = [&[0xff; 5][..], &[1, 0, 0]].concat();
-    assert_eq!(one(&six), Err(RecordFault::Varint));
-    let timestamp = |bytes: &[u8]| one(&framed(&[&[0][..], bytes, &[0, 1, 1, 0]].concat()));
+    assert_eq!(parse_one(&six), Err(RecordFault::Varint));
+    let timestamp = |bytes: &[u8]| parse_one(&framed(&[&[0][..], bytes, &[0, 1, 1, 0]].concat()));
     assert_eq!(timestamp(&[&[0xff; 9][..], &[1]].concat()), Ok(1));
     assert_eq!(
         timestamp(&[&[0xff; 10][..], &[1]].concat()),
@@ -109,7 +118,7 @@ fn varints_are_bounded() {
 }
 
 #[test]
-fn compressed_batches_are_not_walked() {
+fn compressed_batch_is_rejected_by_the_iterator() {
     let mut header = samples::header(1);
     header.attributes = 2;
     assert_eq!(
@@ -121,7 +130,7 @@ fn compressed_batches_are_not_walked() {
 }
 
 #[test]
-fn timestamps_wrap_and_the_log_overrides_them() {
+fn timestamps_wrap_and_log_append_time_overrides_them() {
     let mut record = BytesMut::new();
     record.put_u8(0);
     samples::varint(&mut record, i64::MAX);
@@ -152,7 +161,7 @@ fn headers_are_read_in_order_with_duplicates() {
 }
 
 #[test]
-fn the_first_record_at_a_time_is_found() {
+fn timestamp_lookup_finds_the_first_matching_record() {
     let records = [(1_000, 0), (3_000, 1), (2_000, 2)].map(|(timestamp, offset)| {
         let mut record = samples::oracle_record(offset);
         record.sequence = i32::try_from(offset).unwrap();
@@ -188,7 +197,7 @@ fn the_first_record_at_a_time_is_found() {
 }
 
 #[test]
-fn in_a_compressed_batch_the_answer_is_not_past_the_record() {
+fn timestamp_lookup_in_an_undecodable_batch_skips_no_record() {
     let mut header = samples::header(5);
     header.attributes = 1;
     header.base_timestamp = 1_000;
@@ -203,7 +212,7 @@ fn in_a_compressed_batch_the_answer_is_not_past_the_record() {
 }
 
 #[test]
-fn in_a_compressed_batch_the_record_is_found() {
+fn timestamp_lookup_searches_a_compressed_batch() {
     let records = [(1_000, 0), (3_000, 1), (2_000, 2)].map(|(timestamp, offset)| {
         let mut record = samples::oracle_record(offset);
         record.sequence = i32::try_from(offset).unwrap();
@@ -213,10 +222,10 @@ fn in_a_compressed_batch_the_record_is_found() {
     let plain = samples::oracle_encode(&records);
     let mut header = BatchHeader::read(&plain).unwrap();
     header.attributes |= 2;
-    let packed = snap::raw::Encoder::new()
+    let compressed = snap::raw::Encoder::new()
         .compress_vec(&plain[HEADER_LEN..])
         .unwrap();
-    let batch = Batch::assemble(header, &packed);
+    let batch = Batch::assemble(header, &compressed);
     let stored = batch.stamp(50, crate::ids::LeaderEpoch(0)).to_bytes();
     assert_eq!(first_at_or_after(&stored, 1_000, 0), Some((50, 1_000)));
     assert_eq!(first_at_or_after(&stored, 1_001, 0), Some((51, 3_000)));
@@ -249,7 +258,7 @@ fn oracle_records() -> impl Strategy<Value = Vec<kr::Record>> {
 
 proptest! {
     #[test]
-    fn records_are_those_of_kafka_protocol(records in oracle_records()) {
+    fn records_match_the_kafka_protocol_crate(records in oracle_records()) {
         let batch = Batch::parse(samples::oracle_encode(&records)).unwrap();
         let walked: Vec<_> = Records::new(batch.header(), &batch.bytes()[HEADER_LEN..])
             .unwrap()
@@ -272,7 +281,7 @@ proptest! {
     }
 
     #[test]
-    fn a_changed_byte_is_refused_or_still_decodes(
+    fn changed_byte_is_rejected_or_still_decodes(
         records in oracle_records(), at: prop::sample::Index, byte: u8,
     ) {
         let batch = Batch::parse(samples::oracle_encode(&records)).unwrap();
@@ -285,7 +294,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_is_refused(records in oracle_records(), at: prop::sample::Index) {
+    fn truncated_records_are_rejected(records in oracle_records(), at: prop::sample::Index) {
         let batch = Batch::parse(samples::oracle_encode(&records)).unwrap();
         let whole = &batch.bytes()[HEADER_LEN..];
         let cut = &whole[..at.index(whole.len())];
@@ -293,7 +302,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_never_panics(
+    fn random_bytes_never_panic(
         noise in prop::collection::vec(any::<u8>(), 0..200), count in -2..30_i32, attributes: i16,
     ) {
         let mut header = samples::header(count);

@@ -12,7 +12,7 @@ enum Stage {
     Dirty,
     /// A sync failed on it: it reads back from the cache, and no later sync writes it. Some of it
     /// may be on the disk.
-    Doomed,
+    SyncFailed,
     /// On disk. It stays in the list only while a write's sync has failed, to preserve their order.
     Synced,
 }
@@ -102,7 +102,7 @@ impl Content {
     pub(super) fn fail_sync(&mut self) {
         for write in &mut self.writes {
             if write.stage == Stage::Dirty {
-                write.stage = Stage::Doomed;
+                write.stage = Stage::SyncFailed;
             }
         }
     }
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_synced_survives_and_the_rest_may() {
+    fn power_cut_keeps_synced_data_and_some_unsynced_data() {
         let mut content = Content::default();
         content.write(0, Bytes::from(vec![1; 1024]));
         content.sync();
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_sync_is_not_made_good_by_the_next() {
+    fn later_sync_does_not_persist_data_of_a_failed_sync() {
         let mut content = Content::default();
         content.write(0, Bytes::from_static(b"lost"));
         content.fail_sync();

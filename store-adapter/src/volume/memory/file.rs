@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::tree::{self, FileRef, Tree};
-use super::{MemoryVolume, Step, StepAnswer, StepOp, done, power_was_cut, shown_bytes};
+use super::{MemoryVolume, Step, StepOp, StepResult, bytes_result, done, power_was_cut};
 use crate::volume::{FileRange, VolumeError, VolumeFile, VolumeFuture, VolumePath};
 
 /// An open file of a [`MemoryVolume`].
@@ -41,10 +41,10 @@ impl MemoryFile {
     fn step<'a, T: Send + 'a>(
         &'a self,
         step: Step,
-        show: fn(&T) -> StepAnswer<'_>,
+        to_result: fn(&T) -> StepResult<'_>,
         act: impl FnOnce(&mut Tree, u64) -> Result<T, VolumeError> + Send + 'a,
     ) -> VolumeFuture<'a, T> {
-        Box::pin(self.volume.step(step, show, move |tree, limit| {
+        Box::pin(self.volume.step(step, to_result, move |tree, limit| {
             if tree.generation != self.generation {
                 return Err(power_was_cut(&self.path));
             }
@@ -73,7 +73,7 @@ impl VolumeFile for MemoryFile {
 
     fn read_at(&self, offset: u64, len: usize) -> VolumeFuture<'_, Bytes> {
         let step = Step::new(StepOp::ReadAt, &self.path).range(offset, len as u64);
-        self.step(step, shown_bytes, move |_, _| {
+        self.step(step, bytes_result, move |_, _| {
             Ok(self.file.lock().read(offset, len))
         })
     }
@@ -105,7 +105,7 @@ impl VolumeFile for MemoryFile {
         let step = Step::new(StepOp::Size, &self.path);
         self.step(
             step,
-            |len| StepAnswer::Number(*len),
+            |len| StepResult::Number(*len),
             |_, _| Ok(self.file.lock().len()),
         )
     }

@@ -141,7 +141,7 @@ pub enum StepOutcome {
 
 /// The result of a step.
 #[derive(Debug)]
-pub enum StepAnswer<'a> {
+pub enum StepResult<'a> {
     /// Success without a value.
     Done,
     /// A length, in bytes.
@@ -160,8 +160,8 @@ pub trait StepHook: Send + Sync + Debug + 'static {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome>;
 
     /// Called with the result of every step that returns.
-    fn after(&self, step: &Step, answer: StepAnswer<'_>) {
+    fn after(&self, step: &Step, result: StepResult<'_>) {
         // By default, results are ignored.
-        let (_, _) = (step, answer);
+        let (_, _) = (step, result);
     }
 }

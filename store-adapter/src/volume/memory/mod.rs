@@ -20,13 +20,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-pub use hook::{Step, StepAnswer, StepFault, StepHook, StepOp, StepOutcome};
+pub use hook::{Step, StepFault, StepHook, StepOp, StepOutcome, StepResult};
 
 use crate::runtime::Clock;
 use crate::volume::{DirEntry, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath};
 use file::MemoryFile;
 use stale::StaleView;
 use tree::{FileRef, Tree};
+
+// Released names.
+#[doc(hidden)]
+pub use self::StepResult as StepAnswer;
 
 /// A tree in memory, as one mount sees it. Clones are the same mount.
 #[derive(Debug, Clone)]
@@ -130,7 +134,7 @@ impl MemoryVolume {
     async fn step<T: Send>(
         &self,
         step: Step,
-        show: fn(&T) -> StepAnswer<'_>,
+        to_result: fn(&T) -> StepResult<'_>,
         act: impl FnOnce(&mut Tree, u64) -> Result<T, VolumeError> + Send,
     ) -> Result<T, VolumeError> {
         let opens = matches!(step.op, StepOp::Open | StepOp::Read);
@@ -144,10 +148,13 @@ impl MemoryVolume {
             return std::future::pending().await;
         }
         if result.is_ok() {
-            self.changed_by_us(&step);
+            self.invalidate_caches(&step);
         }
         if let Some(hook) = &self.mount.hook {
-            hook.after(&step, result.as_ref().map_or_else(StepAnswer::Failed, show));
+            hook.after(
+                &step,
+                result.as_ref().map_or_else(StepResult::Failed, to_result),
+            );
         }
         result
     }
@@ -189,21 +196,21 @@ impl MemoryVolume {
     }
 
     /// Invalidates this mount's caches, so that it sees its own changes immediately.
-    fn changed_by_us(&self, step: &Step) {
+    fn invalidate_caches(&self, step: &Step) {
         let Some(stale) = &self.mount.stale else {
             return;
         };
         let mut stale = stale.lock();
         match step.op {
-            StepOp::CreateNew | StepOp::Remove | StepOp::RemoveDir => stale.changed(&step.path),
+            StepOp::CreateNew | StepOp::Remove | StepOp::RemoveDir => stale.invalidate(&step.path),
             StepOp::Rename => {
-                stale.changed(&step.path);
-                step.to.iter().for_each(|to| stale.changed(to));
+                stale.invalidate(&step.path);
+                step.to.iter().for_each(|to| stale.invalidate(to));
             }
             StepOp::CreateDirAll => {
                 let mut made = step.path.clone();
                 while made != VolumePath::root() {
-                    stale.changed(&made);
+                    stale.invalidate(&made);
                     made = made.parent();
                 }
             }
@@ -222,7 +229,7 @@ impl MemoryVolume {
         }
         tree.file(path).inspect_err(|error| {
             if error.is_not_found() {
-                stale.missed(path);
+                stale.cache_missing(path);
             }
         })
     }
@@ -236,7 +243,7 @@ impl MemoryVolume {
             return Ok(names);
         }
         let names = tree.list(dir)?;
-        stale.listed(dir, &names);
+        stale.cache_listing(dir, &names);
         Ok(names)
     }
 
@@ -278,17 +285,17 @@ impl MemoryVolume {
 
 type Handle = Arc<dyn VolumeFile>;
 
-fn done<T>(_: &T) -> StepAnswer<'_> {
-    StepAnswer::Done
+fn done<T>(_: &T) -> StepResult<'_> {
+    StepResult::Done
 }
 
-fn shown_bytes(bytes: &Bytes) -> StepAnswer<'_> {
-    StepAnswer::Bytes(bytes)
+fn bytes_result(bytes: &Bytes) -> StepResult<'_> {
+    StepResult::Bytes(bytes)
 }
 
 #[allow(clippy::ptr_arg, reason = "the result type of the step is a Vec")]
-fn shown_names(names: &Vec<DirEntry>) -> StepAnswer<'_> {
-    StepAnswer::Names(names)
+fn names_result(names: &Vec<DirEntry>) -> StepResult<'_> {
+    StepResult::Names(names)
 }
 
 fn power_was_cut(path: &VolumePath) -> VolumeError {
@@ -315,7 +322,7 @@ impl Volume for MemoryVolume {
 
     fn read<'a>(&'a self, path: &'a VolumePath, max: u64) -> VolumeFuture<'a, Bytes> {
         let step = Step::new(StepOp::Read, path);
-        Box::pin(self.step(step, shown_bytes, move |tree, _| {
+        Box::pin(self.step(step, bytes_result, move |tree, _| {
             let file = self.find(tree, path)?;
             let file = file.lock();
             let len = file.len();
@@ -348,7 +355,7 @@ impl Volume for MemoryVolume {
             if file.lock().handles > 0 {
                 return Ok(None);
             }
-            tree.shorten(&file, len);
+            tree.truncate(&file, len);
             Ok(Some(MemoryFile::handle(self, tree, (path, file), true)))
         }))
     }
@@ -365,7 +372,7 @@ impl Volume for MemoryVolume {
 
     fn list<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, Vec<DirEntry>> {
         let step = Step::new(StepOp::List, dir);
-        Box::pin(self.step(step, shown_names, move |tree, _| self.names(tree, dir)))
+        Box::pin(self.step(step, names_result, move |tree, _| self.names(tree, dir)))
     }
 
     fn create_dir_all<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()> {
@@ -380,7 +387,7 @@ impl Volume for MemoryVolume {
 
     fn space(&self) -> VolumeFuture<'_, Space> {
         let step = Step::new(StepOp::Space, &VolumePath::root());
-        let show = |space: &Space| StepAnswer::Number(space.free);
-        Box::pin(self.step(step, show, |tree, _| Ok(tree.space())))
+        let to_result = |space: &Space| StepResult::Number(space.free);
+        Box::pin(self.step(step, to_result, |tree, _| Ok(tree.space())))
     }
 }

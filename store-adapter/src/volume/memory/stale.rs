@@ -8,7 +8,7 @@ use crate::runtime::Clock;
 use crate::volume::{DirEntry, VolumePath};
 
 /// Maximum number of cached listings, and of cached failed lookups.
-const REMEMBERED_MAX: usize = 1024;
+const CACHED_MAX: usize = 1024;
 
 /// The caches of one mount.
 #[derive(Debug)]
@@ -47,43 +47,43 @@ impl StaleView {
     }
 
     /// A random expiry time for a new cache entry.
-    fn until(&mut self) -> Duration {
+    fn random_expiry(&mut self) -> Duration {
         let age_max = u64::try_from(self.age_max.as_millis()).unwrap_or(u64::MAX);
         self.clock.monotonic() + Duration::from_millis(self.rng.u64(0..=age_max))
     }
 
     /// Whether a failed lookup of `path` is still cached.
     pub(super) fn is_missing(&self, path: &VolumePath) -> bool {
-        let until = self.missing.get(path);
-        until.is_some_and(|until| self.clock.monotonic() < *until)
+        let expiry = self.missing.get(path);
+        expiry.is_some_and(|expiry| self.clock.monotonic() < *expiry)
     }
 
     /// Caches a failed lookup of `path`.
-    pub(super) fn missed(&mut self, path: &VolumePath) {
-        if self.missing.len() >= REMEMBERED_MAX {
+    pub(super) fn cache_missing(&mut self, path: &VolumePath) {
+        if self.missing.len() >= CACHED_MAX {
             self.missing.clear();
         }
-        let until = self.until();
-        self.missing.insert(path.clone(), until);
+        let expiry = self.random_expiry();
+        self.missing.insert(path.clone(), expiry);
     }
 
     /// The cached listing of `dir`, unless it has expired.
     pub(super) fn listing(&self, dir: &VolumePath) -> Option<Vec<DirEntry>> {
-        let (until, names) = self.listings.get(dir)?;
-        (self.clock.monotonic() < *until).then(|| names.clone())
+        let (expiry, names) = self.listings.get(dir)?;
+        (self.clock.monotonic() < *expiry).then(|| names.clone())
     }
 
     /// Caches a listing of `dir`.
-    pub(super) fn listed(&mut self, dir: &VolumePath, names: &[DirEntry]) {
-        if self.listings.len() >= REMEMBERED_MAX {
+    pub(super) fn cache_listing(&mut self, dir: &VolumePath, names: &[DirEntry]) {
+        if self.listings.len() >= CACHED_MAX {
             self.listings.clear();
         }
-        let until = self.until();
-        self.listings.insert(dir.clone(), (until, names.to_vec()));
+        let expiry = self.random_expiry();
+        self.listings.insert(dir.clone(), (expiry, names.to_vec()));
     }
 
     /// Invalidates the caches of `path`'s directory after this mount changed it.
-    pub(super) fn changed(&mut self, path: &VolumePath) {
+    pub(super) fn invalidate(&mut self, path: &VolumePath) {
         let dir = path.parent();
         self.listings.remove(&dir);
         self.missing.retain(|missing, _| missing.parent() != dir);

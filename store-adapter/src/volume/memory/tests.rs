@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{MemoryVolume, Staleness, Step, StepAnswer, StepFault, StepHook, StepOp, StepOutcome};
+use super::{MemoryVolume, Staleness, Step, StepFault, StepHook, StepOp, StepOutcome, StepResult};
 use crate::runtime::{BoxFuture, Clock};
 use crate::volume::{Volume, VolumeError, VolumePath, block_on};
 
@@ -26,8 +26,8 @@ impl StepHook for Script {
         Box::pin(std::future::ready(next.unwrap_or(StepOutcome::Proceed)))
     }
 
-    fn after(&self, step: &Step, answer: StepAnswer<'_>) {
-        let line = format!("{:?} {} {answer:?}", step.op, step.path);
+    fn after(&self, step: &Step, result: StepResult<'_>) {
+        let line = format!("{:?} {} {result:?}", step.op, step.path);
         self.seen.lock().push(line);
     }
 }
@@ -40,9 +40,9 @@ fn script(outcomes: impl IntoIterator<Item = StepOutcome>) -> Arc<Script> {
 }
 
 #[derive(Debug, Default)]
-struct Hand(Mutex<Duration>);
+struct ManualClock(Mutex<Duration>);
 
-impl Clock for Hand {
+impl Clock for ManualClock {
     fn wall_ms(&self) -> i64 {
         0
     }
@@ -62,13 +62,13 @@ fn text(text: &str) -> [Bytes; 1] {
     [Bytes::copy_from_slice(text.as_bytes())]
 }
 
-fn never<T>(future: impl Future<Output = T>) -> bool {
+fn is_pending<T>(future: impl Future<Output = T>) -> bool {
     let mut context = Context::from_waker(Waker::noop());
     matches!(pin!(future).poll(&mut context), Poll::Pending)
 }
 
 #[test]
-fn a_hook_decides_about_each_step() {
+fn hook_chooses_the_outcome_of_each_step() {
     let volume = MemoryVolume::new();
     let partly = StepOutcome::FailPartly {
         bytes: 3,
@@ -88,14 +88,14 @@ fn a_hook_decides_about_each_step() {
     let (a, b) = (name("a"), name("b"));
     block_on(async {
         let path = || "a".to_owned();
-        let refused = mount.create_new(&a).await.unwrap_err();
-        assert_eq!(refused, VolumeError::ReadOnly { path: path() });
+        let error = mount.create_new(&a).await.unwrap_err();
+        assert_eq!(error, VolumeError::ReadOnly { path: path() });
         assert!(mount.create_new(&a).await.is_err());
-        let refused = mount.open_write(&a).await.unwrap_err();
-        assert_eq!(refused, VolumeError::TooManyOpenFiles { path: path() });
+        let error = mount.open_write(&a).await.unwrap_err();
+        assert_eq!(error, VolumeError::TooManyOpenFiles { path: path() });
         let file = mount.open_write(&a).await.unwrap();
-        let refused = file.write_at(0, &text("12345")).await.unwrap_err();
-        assert_eq!(refused, VolumeError::NoSpace { path: path() });
+        let error = file.write_at(0, &text("12345")).await.unwrap_err();
+        assert_eq!(error, VolumeError::NoSpace { path: path() });
         assert_eq!(&volume.read(&a, 9).await.unwrap()[..], b"123");
         assert!(mount.rename(&a, &b).await.is_err());
         assert!(mount.remove(&a).await.is_err());
@@ -105,7 +105,7 @@ fn a_hook_decides_about_each_step() {
         assert!(volume.run_late(0).unwrap_err().is_not_found());
         assert!(volume.run_late(0).unwrap_err().is_not_found());
         assert_eq!(&volume.read(&b, 9).await.unwrap()[..], b"123");
-        assert!(never(mount.remove(&b)));
+        assert!(is_pending(mount.remove(&b)));
         assert!(volume.open(&b).await.is_ok());
         mount.read(&b, 9).await.unwrap();
     });
@@ -156,7 +156,7 @@ fn names_are_durable_with_their_directory() {
 }
 
 #[test]
-fn a_directory_that_nobody_synced_takes_its_files_with_it() {
+fn power_cut_can_lose_files_of_an_unsynced_directory() {
     let gone = (0..20).any(|seed| {
         let volume = MemoryVolume::new();
         block_on(async {
@@ -174,7 +174,7 @@ fn a_directory_that_nobody_synced_takes_its_files_with_it() {
 }
 
 #[test]
-fn a_power_cut_ends_mounts_and_open_files() {
+fn power_cut_invalidates_mounts_and_open_files() {
     let volume = MemoryVolume::new();
     let mount = volume.mount(script([]), None);
     block_on(async {
@@ -191,10 +191,10 @@ fn a_power_cut_ends_mounts_and_open_files() {
 }
 
 #[test]
-fn a_mount_may_be_out_of_date_but_not_about_itself() {
-    let clock = Arc::new(Hand::default());
+fn stale_mount_always_sees_its_own_changes() {
+    let clock = Arc::new(ManualClock::default());
     let mut stale_names = 0;
-    let mut stale_look_ups = 0;
+    let mut stale_lookups = 0;
     for seed in 0..20 {
         let volume = MemoryVolume::new();
         let staleness = Staleness {
@@ -210,7 +210,7 @@ fn a_mount_may_be_out_of_date_but_not_about_itself() {
             let file = volume.create_new(&name("a")).await.unwrap();
             *clock.0.lock() += Duration::from_secs(10);
             stale_names += usize::from(mount.list(&root).await.unwrap().is_empty());
-            stale_look_ups += usize::from(mount.open(&name("a")).await.is_err());
+            stale_lookups += usize::from(mount.open(&name("a")).await.is_err());
             // The mount's own change invalidates its caches of the directory.
             mount.create_new(&name("b")).await.unwrap();
             assert_eq!(mount.list(&root).await.unwrap().len(), 2);
@@ -222,11 +222,11 @@ fn a_mount_may_be_out_of_date_but_not_about_itself() {
         });
     }
     assert!((1..20).contains(&stale_names), "{stale_names}");
-    assert!((1..20).contains(&stale_look_ups), "{stale_look_ups}");
+    assert!((1..20).contains(&stale_lookups), "{stale_lookups}");
 }
 
 #[test]
-fn a_full_volume_takes_writes_again_when_space_returns() {
+fn full_volume_accepts_writes_after_space_is_freed() {
     let volume = MemoryVolume::new();
     volume.set_total(10);
     block_on(async {
@@ -248,7 +248,7 @@ fn a_full_volume_takes_writes_again_when_space_returns() {
 }
 
 #[test]
-fn absurd_offsets_are_refused() {
+fn huge_write_offsets_are_rejected() {
     let volume = MemoryVolume::new();
     block_on(async {
         let file = volume.create_new(&name("a")).await.unwrap();

@@ -15,7 +15,7 @@ use crate::volume::{DirEntry, Space, VolumeError, VolumePath};
 const FILE_MAX: u64 = 1 << 32;
 /// Maximum number of unsynced directory changes. Above it, the older half becomes durable, as with
 /// a kernel's write-back.
-const WAITING_MAX: usize = 4096;
+const UNSYNCED_MAX: usize = 4096;
 /// Default size of the file system in bytes.
 const TOTAL: u64 = 1 << 40;
 
@@ -79,7 +79,7 @@ impl Change {
 pub(super) struct Tree {
     dirs: BTreeMap<DirId, Dir>,
     next_dir: DirId,
-    waiting: VecDeque<Change>,
+    unsynced: VecDeque<Change>,
     /// Renames and removals that returned an error but may still be executed.
     pub(super) late: Vec<Step>,
     /// Grows with each power cut.
@@ -95,7 +95,7 @@ impl Tree {
         Self {
             dirs: BTreeMap::from([(ROOT, Dir::default())]),
             next_dir: ROOT + 1,
-            waiting: VecDeque::new(),
+            unsynced: VecDeque::new(),
             late: Vec::new(),
             generation: 0,
             total: TOTAL,
@@ -156,9 +156,9 @@ impl Tree {
     fn change(&mut self, names: Vec<(Name, Option<Node>)>) {
         let change = Change(names);
         change.apply(&mut self.dirs, |dir| &mut dir.live);
-        self.waiting.push_back(change);
-        if self.waiting.len() > WAITING_MAX {
-            for change in self.waiting.drain(..WAITING_MAX / 2) {
+        self.unsynced.push_back(change);
+        if self.unsynced.len() > UNSYNCED_MAX {
+            for change in self.unsynced.drain(..UNSYNCED_MAX / 2) {
                 change.apply(&mut self.dirs, |dir| &mut dir.durable);
             }
         }
@@ -213,7 +213,7 @@ impl Tree {
     }
 
     /// Shortens a linked file to at most `len` bytes.
-    pub(super) fn shorten(&mut self, file: &FileRef, len: u64) {
+    pub(super) fn truncate(&mut self, file: &FileRef, len: u64) {
         let mut file = file.lock();
         if let Some(excess @ 1..) = file.len().checked_sub(len) {
             file.content.truncate(usize::try_from(len).unwrap_or(0));
@@ -251,9 +251,9 @@ impl Tree {
     }
 
     pub(super) fn create_dirs(&mut self, path: &VolumePath) -> Result<(), VolumeError> {
-        let mut above = VolumePath::root();
+        let mut parent = VolumePath::root();
         for name in path.as_str().split('/').filter(|name| !name.is_empty()) {
-            let next = above.join(name);
+            let next = parent.join(name);
             match self.lookup_dir(&next) {
                 Ok(_) => {}
                 Err(VolumeError::NotFound { .. }) => {
@@ -265,8 +265,8 @@ impl Tree {
                 }
                 Err(error) => return Err(error),
             }
-            self.sync_dir(&above)?;
-            above = next;
+            self.sync_dir(&parent)?;
+            parent = next;
         }
         Ok(())
     }
@@ -281,8 +281,8 @@ impl Tree {
     /// Persists the changes that `chosen` selects, and all earlier changes to the same names.
     fn persist(&mut self, mut chosen: impl FnMut(&Change) -> bool) {
         let mut needed: BTreeSet<Name> = BTreeSet::new();
-        let mut durable = vec![false; self.waiting.len()];
-        for (index, change) in self.waiting.iter().enumerate().rev() {
+        let mut durable = vec![false; self.unsynced.len()];
+        for (index, change) in self.unsynced.iter().enumerate().rev() {
             if chosen(change) || change.names().any(|name| needed.contains(name)) {
                 durable[index] = true;
                 needed.extend(change.names().cloned());
@@ -291,11 +291,11 @@ impl Tree {
         if needed.is_empty() {
             return;
         }
-        for (index, change) in std::mem::take(&mut self.waiting).into_iter().enumerate() {
+        for (index, change) in std::mem::take(&mut self.unsynced).into_iter().enumerate() {
             if durable[index] {
                 change.apply(&mut self.dirs, |dir| &mut dir.durable);
             } else {
-                self.waiting.push_back(change);
+                self.unsynced.push_back(change);
             }
         }
     }
@@ -367,7 +367,7 @@ impl Tree {
             1 => self.persist(|_| true),
             2 => {
                 // `persist` iterates from the newest change to the oldest.
-                let mut lost = rng.usize(0..=self.waiting.len());
+                let mut lost = rng.usize(0..=self.unsynced.len());
                 self.persist(|_| {
                     let kept = lost == 0;
                     lost = lost.saturating_sub(1);
@@ -376,7 +376,7 @@ impl Tree {
             }
             _ => self.persist(|_| rng.bool()),
         }
-        self.waiting.clear();
+        self.unsynced.clear();
         self.late.clear();
         self.generation += 1;
         self.used = 0;
@@ -386,7 +386,7 @@ impl Tree {
             let names = old.remove(&id).unwrap_or_default().durable;
             let names: BTreeMap<String, Node> = names
                 .into_iter()
-                .map(|(name, node)| (name, self.revive(node, &mut rng)))
+                .map(|(name, node)| (name, self.after_power_cut(node, &mut rng)))
                 .collect();
             reached.extend(names.values().filter_map(|node| match node {
                 Node::Dir(id) => Some(*id),
@@ -400,7 +400,7 @@ impl Tree {
         }
     }
 
-    fn revive(&mut self, node: Node, rng: &mut fastrand::Rng) -> Node {
+    fn after_power_cut(&mut self, node: Node, rng: &mut fastrand::Rng) -> Node {
         let Node::File(file) = node else {
             return node;
         };

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{BrokerId, OwnerEpoch, ShardId};
 use crate::volume::VolumePath;
-use crate::volume::sum::{check_sum, with_sum};
+use crate::volume::sum::{verify_checksum, with_checksum};
 
 /// Maximum length of a mark's name in bytes. File systems allow 255.
 const MARK_NAME_MAX: usize = 200;
@@ -70,7 +70,7 @@ impl Area {
 
 /// The current owner of an area, as recorded in `current.json`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PresentOwner {
+pub struct CurrentOwner {
     /// The owner epoch.
     pub epoch: OwnerEpoch,
     /// The broker.
@@ -87,7 +87,7 @@ struct CurrentFile {
     instance: u64,
 }
 
-impl PresentOwner {
+impl CurrentOwner {
     /// The bytes of `current.json`.
     pub(super) fn encode(&self, area: Area) -> Result<Bytes, serde_json::Error> {
         let json = serde_json::to_vec(&CurrentFile {
@@ -95,12 +95,12 @@ impl PresentOwner {
             broker: self.broker.name(),
             instance: self.instance,
         })?;
-        Ok(with_sum(&json))
+        Ok(with_checksum(&json))
     }
 
     /// Parses `current.json`. The error describes the corruption.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
-        check_sum(bytes).map_err(|error| error.to_string())?;
+        verify_checksum(bytes).map_err(|error| error.to_string())?;
         let file: CurrentFile = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
         let epoch = OwnerEpoch::from_str(&file.epoch)
             .map_err(|()| format!("{:?} is not a valid owner epoch", file.epoch))?;
@@ -156,14 +156,14 @@ pub(super) enum MarkedTarget {
     /// The name encodes the whole path.
     Named(VolumePath),
     /// The name is hashed, and the path is in the file's content.
-    Inside,
+    InContent,
 }
 
 /// Parses the name of a mark; `None` for other files.
 pub(super) fn marked_target(name: &str) -> Option<MarkedTarget> {
     let escaped = name.strip_prefix("w-")?;
     if escaped.contains('~') {
-        return Some(MarkedTarget::Inside);
+        return Some(MarkedTarget::InContent);
     }
     let path = percent_decode_str(escaped).decode_utf8().ok()?;
     Some(MarkedTarget::Named(path_of(&path)))
@@ -189,7 +189,7 @@ pub(super) fn intent_name(epoch: &str, target: &str) -> String {
 }
 
 /// Extracts the target's name from the name of an intent.
-pub(super) fn intended(name: &str) -> Option<&str> {
+pub(super) fn intent_target(name: &str) -> Option<&str> {
     let (_epoch, target) = name.strip_prefix("x-")?.split_once('-')?;
     Some(target)
 }
@@ -201,7 +201,7 @@ pub(super) fn condemned_name(target: &str) -> String {
 }
 
 /// Extracts the target's name from the name of a condemnation record.
-pub(super) fn condemned(name: &str) -> Option<&str> {
+pub(super) fn condemned_target(name: &str) -> Option<&str> {
     name.strip_prefix("c-")
 }
 
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn names_give_their_epoch_back() {
+    fn epoch_is_parsed_from_claim_and_ticket_names() {
         assert_eq!(claim_epoch("own-12"), Some(OwnerEpoch::single(12)));
         assert_eq!(ticket_epoch("t-3.4-00ff").unwrap().to_string(), "3.4");
         assert_eq!(ticket_epoch("t-3-00ff"), Some(OwnerEpoch::single(3)));
@@ -249,20 +249,20 @@ mod tests {
     }
 
     #[test]
-    fn the_present_owner_round_trips() {
-        let owner = PresentOwner {
+    fn current_owner_round_trips() {
+        let owner = CurrentOwner {
             epoch: "3.4".parse().unwrap(),
             broker: BrokerId(2),
             instance: 4,
         };
         let bytes = owner.encode(Area::TxnSlot(0)).unwrap();
         let json = br#"{"epoch":"3.4","broker":"kaas-2","instance":4}"#;
-        assert_eq!(bytes, with_sum(json));
+        assert_eq!(bytes, with_checksum(json));
         // Earlier versions wrote no checksum.
-        assert_eq!(PresentOwner::decode(json), Ok(owner));
-        assert_eq!(PresentOwner::decode(&bytes), Ok(owner));
+        assert_eq!(CurrentOwner::decode(json), Ok(owner));
+        assert_eq!(CurrentOwner::decode(&bytes), Ok(owner));
         for bad in ["", "{}", r#"{"epoch":"x","broker":"kaas-2","instance":4}"#] {
-            assert!(PresentOwner::decode(bad.as_bytes()).is_err(), "{bad}");
+            assert!(CurrentOwner::decode(bad.as_bytes()).is_err(), "{bad}");
         }
     }
 
@@ -287,24 +287,27 @@ mod tests {
         let target = root.join("t%2F0").join("manifest.json");
         let name = mark_name(&target).name;
         assert_eq!(marked_target(&name), Some(MarkedTarget::Named(target)));
-        assert_eq!(marked_target(&long('a').name), Some(MarkedTarget::Inside));
+        assert_eq!(
+            marked_target(&long('a').name),
+            Some(MarkedTarget::InContent)
+        );
         assert_eq!(marked_target("own-1"), None);
         let target = root.join("a-b").join("c.json");
         let name = target_name(&target);
         assert_eq!(name, "a-b%2Fc.json");
         let intent = intent_name("1.5", &name);
         assert_eq!(intent, "x-1.5-a-b%2Fc.json");
-        assert_eq!(intended(&intent), Some(&*name));
+        assert_eq!(intent_target(&intent), Some(&*name));
         assert_eq!(condemned_name(&name), "c-a-b%2Fc.json");
-        assert_eq!(condemned("c-a-b%2Fc.json"), Some(&*name));
+        assert_eq!(condemned_target("c-a-b%2Fc.json"), Some(&*name));
         let name = target_name(&root.join("d").join(&"g".repeat(240)));
         let intent = intent_name("4294967295.18446744073709551615", &name);
         assert!(intent.len() <= 255, "{}", intent.len());
-        assert_eq!(intended(&intent), Some(&*name));
-        assert_eq!(condemned(&condemned_name(&name)), Some(&*name));
+        assert_eq!(intent_target(&intent), Some(&*name));
+        assert_eq!(condemned_target(&condemned_name(&name)), Some(&*name));
         for name in ["w-a", "x-1", "t-1.5-0a", "current.json"] {
-            assert_eq!(intended(name), None, "{name}");
-            assert_eq!(condemned(name), None, "{name}");
+            assert_eq!(intent_target(name), None, "{name}");
+            assert_eq!(condemned_target(name), None, "{name}");
         }
     }
 

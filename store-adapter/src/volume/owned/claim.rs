@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::area::{MarkedTarget, mark_name, marked_target, path_of, ticket_epoch};
-use super::{Area, OwnedError, OwnedFiles, PresentOwner, remove_if_there};
+use super::{Area, CurrentOwner, OwnedError, OwnedFiles, remove_if_exists};
 use crate::fault::{Fault, planted};
 use crate::ids::OwnerEpoch;
 use crate::volume::{DirEntry, Volume, VolumeError, VolumeFile, VolumePath};
@@ -27,13 +27,13 @@ const NONCE_TRIES: u32 = 16;
 pub struct Claim {
     pub(super) files: OwnedFiles,
     area: Area,
-    owner: PresentOwner,
+    owner: CurrentOwner,
     /// Targets whose mark is durable.
     pub(super) marked: Mutex<BTreeSet<VolumePath>>,
     /// Names of targets that must never be used again: see [`Claim::is_condemned`].
     pub(super) condemned: Mutex<BTreeSet<String>>,
     /// Targets whose removal has an unknown outcome. They are condemned before their next use.
-    pub(super) doubtful: Mutex<BTreeSet<VolumePath>>,
+    pub(super) uncertain_removals: Mutex<BTreeSet<VolumePath>>,
     /// Tickets whose rename or unlink failed. A file server may still execute such a rename, so
     /// they are unlinked before any other read or write.
     leftover: Mutex<BTreeSet<VolumePath>>,
@@ -63,14 +63,14 @@ impl Draft {
 }
 
 impl Claim {
-    pub(super) fn new(files: OwnedFiles, area: Area, owner: PresentOwner) -> Self {
+    pub(super) fn new(files: OwnedFiles, area: Area, owner: CurrentOwner) -> Self {
         Self {
             files,
             area,
             owner,
             marked: Mutex::default(),
             condemned: Mutex::default(),
-            doubtful: Mutex::default(),
+            uncertain_removals: Mutex::default(),
             leftover: Mutex::default(),
             spares: Mutex::default(),
         }
@@ -87,7 +87,7 @@ impl Claim {
     }
 
     /// The owner.
-    pub fn owner(&self) -> PresentOwner {
+    pub fn owner(&self) -> CurrentOwner {
         self.owner
     }
 
@@ -245,7 +245,7 @@ impl Claim {
             None => "the file was written earlier but is now missing",
         };
         if self.is_marked(target).await? {
-            return Err(damaged(target, why));
+            return Err(corrupt(target, why));
         }
         Ok(None)
     }
@@ -260,7 +260,7 @@ impl Claim {
             };
             let len = file.size().await?;
             if len > max {
-                return Ok(Err(damaged(
+                return Ok(Err(corrupt(
                     target,
                     &format!("the file is {len} bytes, which exceeds the limit of {max}"),
                 )));
@@ -278,7 +278,7 @@ impl Claim {
     /// Whether `dir` contains `name`. Creating a probe file first makes the listing fresh, so a
     /// negative result is reliable too. Creates the directory if it is missing.
     async fn is_listed(&self, dir: &VolumePath, name: &str) -> Result<bool, OwnedError> {
-        let look = async {
+        let probe_and_list = async {
             // Named like a ticket, so that a takeover sweeps a probe left in an area by a crash.
             let probe = dir.join(&self.ticket_name());
             match self.volume().create_new(&probe).await {
@@ -290,13 +290,13 @@ impl Claim {
             }
             let names = self.volume().list(dir).await?;
             if *dir == self.area.dir() {
-                remove_if_there(self.volume(), &probe).await?;
+                remove_if_exists(self.volume(), &probe).await?;
             } else {
                 self.remove_probes(dir, &names).await?;
             }
             Ok(names.iter().any(|entry| entry.name == name))
         };
-        look.await.map_err(OwnedError::NotApplied)
+        probe_and_list.await.map_err(OwnedError::NotApplied)
     }
 
     /// Removes all probe files from a directory outside the area, including those left by crashes.
@@ -304,7 +304,7 @@ impl Claim {
     async fn remove_probes(&self, dir: &VolumePath, names: &[DirEntry]) -> Result<(), VolumeError> {
         for entry in names {
             if ticket_epoch(&entry.name).is_some() {
-                remove_if_there(self.volume(), &dir.join(&entry.name)).await?;
+                remove_if_exists(self.volume(), &dir.join(&entry.name)).await?;
             }
         }
         Ok(())
@@ -333,7 +333,7 @@ impl Claim {
         for entry in names.map_err(OwnedError::NotApplied)? {
             let target = match marked_target(&entry.name) {
                 Some(MarkedTarget::Named(target)) => target,
-                Some(MarkedTarget::Inside) => {
+                Some(MarkedTarget::InContent) => {
                     let path = self
                         .volume()
                         .read(&dir.join(&entry.name), MARK_LEN_MAX)
@@ -437,7 +437,7 @@ impl Claim {
 
     /// Unlinks a ticket that will not be renamed, now or before the next read or write.
     pub(super) async fn discard(&self, ticket: &Ticket) {
-        if let Err(error) = remove_if_there(self.volume(), &ticket.path).await {
+        if let Err(error) = remove_if_exists(self.volume(), &ticket.path).await {
             tracing::debug!(%error, "failed to remove a temporary file; will retry");
             self.leftover.lock().insert(ticket.path.clone());
         }
@@ -450,14 +450,14 @@ impl Claim {
             let Some(path) = self.leftover.lock().first().cloned() else {
                 return Ok(());
             };
-            let removed = remove_if_there(self.volume(), &path).await;
+            let removed = remove_if_exists(self.volume(), &path).await;
             removed.map_err(OwnedError::NotApplied)?;
             self.leftover.lock().remove(&path);
         }
     }
 }
 
-fn damaged(path: &VolumePath, why: &str) -> OwnedError {
+fn corrupt(path: &VolumePath, why: &str) -> OwnedError {
     OwnedError::Damaged {
         path: path.to_string(),
         why: why.to_owned(),

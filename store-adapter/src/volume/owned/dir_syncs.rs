@@ -30,12 +30,12 @@ enum Turn {
 }
 
 /// The right to sync a directory. Dropping it passes that right to the next waiter. If it is
-/// dropped before reporting a result, the waiters in `others` retry.
+/// dropped before reporting a result, the waiters in `followers` retry.
 #[derive(Debug)]
 struct Leader {
     syncs: Arc<DirSyncs>,
     dir: VolumePath,
-    others: Waiting,
+    followers: Waiting,
 }
 
 impl DirSyncs {
@@ -59,7 +59,7 @@ impl DirSyncs {
                 },
             };
             let outcome = volume.sync_dir(dir).await;
-            leader.tell(&outcome);
+            leader.finish(&outcome);
             return outcome;
         }
     }
@@ -68,28 +68,28 @@ impl DirSyncs {
     fn enter(self: &Arc<Self>, dir: &VolumePath) -> Result<Leader, oneshot::Receiver<Turn>> {
         let mut syncing = self.0.lock();
         if let Some(waiting) = syncing.get_mut(dir) {
-            let (turn, comes) = oneshot::channel();
+            let (turn, receiver) = oneshot::channel();
             waiting.push_back(turn);
-            return Err(comes);
+            return Err(receiver);
         }
         syncing.insert(dir.clone(), Waiting::new());
         Ok(Leader {
             syncs: Arc::clone(self),
             dir: dir.clone(),
-            others: Waiting::new(),
+            followers: Waiting::new(),
         })
     }
 }
 
 impl Leader {
     /// Passes on the leadership, and sends the result to this sync's waiters.
-    fn tell(mut self, outcome: &Result<(), VolumeError>) {
-        let others = std::mem::take(&mut self.others);
+    fn finish(mut self, outcome: &Result<(), VolumeError>) {
+        let followers = std::mem::take(&mut self.followers);
         // Let the next sync start before the waiters are notified.
         drop(self);
-        for other in others {
+        for follower in followers {
             // The waiter may have been canceled.
-            drop(other.send(Turn::Synced(outcome.clone())));
+            drop(follower.send(Turn::Synced(outcome.clone())));
         }
     }
 }
@@ -98,8 +98,8 @@ impl Drop for Leader {
     fn drop(&mut self) {
         let mut syncing = self.syncs.0.lock();
         let waiting = syncing.get_mut(&self.dir).map(std::mem::take);
-        let mut others = waiting.unwrap_or_default();
-        let Some(next) = others.pop_front() else {
+        let mut followers = waiting.unwrap_or_default();
+        let Some(next) = followers.pop_front() else {
             syncing.remove(&self.dir);
             return;
         };
@@ -107,7 +107,7 @@ impl Drop for Leader {
         let leader = Self {
             syncs: Arc::clone(&self.syncs),
             dir: self.dir.clone(),
-            others,
+            followers,
         };
         // If that waiter was canceled, the new leader is dropped, which wakes the next one.
         drop(next.send(Turn::Sync(leader)));

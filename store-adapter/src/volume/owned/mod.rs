@@ -31,8 +31,12 @@ use crate::fault::{Fault, planted};
 use crate::runtime::Random;
 use crate::volume::{Volume, VolumeError, VolumePath};
 
-pub use area::{Area, PresentOwner, fnv1a128};
+pub use area::{Area, CurrentOwner, fnv1a128};
 pub use claim::{Claim, Draft};
+
+// Released names.
+#[doc(hidden)]
+pub use self::CurrentOwner as PresentOwner;
 
 /// Maximum size of `current.json` in bytes.
 const CURRENT_MAX: u64 = 64 * 1024;
@@ -99,9 +103,9 @@ impl OwnedFiles {
     ///
     /// # Errors
     /// `Stale` if the area has another owner or none; `NotApplied` if the owner cannot be read.
-    pub async fn attach(&self, area: Area, owner: PresentOwner) -> Result<Claim, OwnedError> {
+    pub async fn attach(&self, area: Area, owner: CurrentOwner) -> Result<Claim, OwnedError> {
         match self.present_owner(area).await? {
-            Some(present) if present == owner => Ok(Claim::new(self.clone(), area, owner)),
+            Some(current) if current == owner => Ok(Claim::new(self.clone(), area, owner)),
             _ => Err(OwnedError::Stale),
         }
     }
@@ -111,14 +115,14 @@ impl OwnedFiles {
     ///
     /// # Errors
     /// `NotApplied` if `current.json` cannot be read, `Damaged` if it is corrupt.
-    pub async fn present_owner(&self, area: Area) -> Result<Option<PresentOwner>, OwnedError> {
+    pub async fn present_owner(&self, area: Area) -> Result<Option<CurrentOwner>, OwnedError> {
         let path = current_path(area);
         let bytes = match self.volume.read(&path, CURRENT_MAX).await {
             Ok(bytes) => bytes,
             Err(VolumeError::NotFound { .. }) => return Ok(None),
             Err(error) => return Err(OwnedError::NotApplied(error)),
         };
-        PresentOwner::decode(&bytes)
+        CurrentOwner::decode(&bytes)
             .map(Some)
             .map_err(|why| OwnedError::Damaged {
                 path: path.to_string(),
@@ -132,7 +136,7 @@ fn current_path(area: Area) -> VolumePath {
 }
 
 /// Unlinks `path`. A missing file is not an error.
-async fn remove_if_there(volume: &Arc<dyn Volume>, path: &VolumePath) -> Result<(), VolumeError> {
+async fn remove_if_exists(volume: &Arc<dyn Volume>, path: &VolumePath) -> Result<(), VolumeError> {
     match volume.remove(path).await {
         Err(error) if !error.is_not_found() => Err(error),
         _ => Ok(()),

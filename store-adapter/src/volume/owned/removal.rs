@@ -15,9 +15,11 @@
 
 use bytes::Bytes;
 
-use super::area::{condemned, condemned_name, intended, intent_name, mark_name, target_name};
+use super::area::{
+    condemned_name, condemned_target, intent_name, intent_target, mark_name, target_name,
+};
 use super::claim::MARK_LEN_MAX;
-use super::{Claim, OwnedError, remove_if_there};
+use super::{Claim, OwnedError, remove_if_exists};
 use crate::fault::{Fault, planted};
 use crate::volume::{DirEntry, VolumeError, VolumePath};
 
@@ -27,8 +29,8 @@ impl Claim {
     /// # Errors
     /// As for [`Claim::put`], if the condemnation could not be recorded.
     pub async fn is_condemned(&self, target: &VolumePath) -> Result<bool, OwnedError> {
-        let doubtful = self.doubtful.lock().contains(target);
-        if doubtful {
+        let is_uncertain = self.uncertain_removals.lock().contains(target);
+        if is_uncertain {
             self.condemn(target).await?;
         }
         let condemned = self.condemned.lock();
@@ -47,21 +49,25 @@ impl Claim {
         let name = intent_name(&epoch, &target_name(target));
         let intent = self.area().dir().join(&name);
         if !planted(Fault::RemovalNotAnnounced) {
-            match self.put(&intent, text_of(target)).await {
-                Err(OwnedError::MaybeApplied(error)) => return Err(self.doubt(target, error)),
+            match self.put(&intent, path_bytes(target)).await {
+                Err(OwnedError::MaybeApplied(error)) => {
+                    return Err(self.mark_uncertain(target, error));
+                }
                 announced => announced?,
             }
         }
         let unlinked = async {
             self.unlink(target).await?;
-            remove_if_there(self.volume(), &intent).await?;
+            remove_if_exists(self.volume(), &intent).await?;
             self.files.sync_dir(&self.area().dir()).await
         };
-        unlinked.await.map_err(|error| self.doubt(target, error))
+        unlinked
+            .await
+            .map_err(|error| self.mark_uncertain(target, error))
     }
 
-    fn doubt(&self, target: &VolumePath, error: VolumeError) -> OwnedError {
-        self.doubtful.lock().insert(target.clone());
+    fn mark_uncertain(&self, target: &VolumePath, error: VolumeError) -> OwnedError {
+        self.uncertain_removals.lock().insert(target.clone());
         OwnedError::MaybeApplied(error)
     }
 
@@ -72,32 +78,35 @@ impl Claim {
             self.discard(&spare).await;
         }
         let dir = self.area().dir();
-        remove_if_there(self.volume(), &dir.join(&mark_name(target).name)).await?;
+        remove_if_exists(self.volume(), &dir.join(&mark_name(target).name)).await?;
         self.files.sync_dir(&dir).await?;
-        remove_if_there(self.volume(), target).await?;
+        remove_if_exists(self.volume(), target).await?;
         self.files.sync_dir(&target.parent()).await
     }
 
     async fn condemn(&self, target: &VolumePath) -> Result<(), OwnedError> {
-        self.record(&target_name(target), text_of(target)).await?;
-        self.doubtful.lock().remove(target);
+        self.record_condemned(&target_name(target), path_bytes(target))
+            .await?;
+        self.uncertain_removals.lock().remove(target);
         Ok(())
     }
 
-    async fn record(&self, target: &str, inside: Bytes) -> Result<(), OwnedError> {
+    async fn record_condemned(&self, target: &str, content: Bytes) -> Result<(), OwnedError> {
         let record = self.area().dir().join(&condemned_name(target));
-        self.put(&record, inside).await?;
+        self.put(&record, content).await?;
         self.condemned.lock().insert(target.to_owned());
         Ok(())
     }
 
     /// Loads the condemned targets and condemns every target that has an intent. `names` must have
     /// been listed after the second sweep.
-    pub(super) async fn note_condemned(&self, names: &[DirEntry]) -> Result<(), OwnedError> {
-        let condemned = names.iter().filter_map(|entry| condemned(&entry.name));
+    pub(super) async fn load_condemned(&self, names: &[DirEntry]) -> Result<(), OwnedError> {
+        let condemned = names
+            .iter()
+            .filter_map(|entry| condemned_target(&entry.name));
         self.condemned.lock().extend(condemned.map(str::to_owned));
         for entry in names {
-            let Some(target) = intended(&entry.name) else {
+            let Some(target) = intent_target(&entry.name) else {
                 continue;
             };
             if self.condemned.lock().contains(target) {
@@ -105,7 +114,7 @@ impl Claim {
             }
             let intent = self.area().dir().join(&entry.name);
             match self.volume().read(&intent, MARK_LEN_MAX).await {
-                Ok(inside) => self.record(target, inside).await?,
+                Ok(content) => self.record_condemned(target, content).await?,
                 // The previous owner removed the intent, so its unlink has completed.
                 Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(OwnedError::NotApplied(error)),
@@ -115,6 +124,6 @@ impl Claim {
     }
 }
 
-fn text_of(target: &VolumePath) -> Bytes {
+fn path_bytes(target: &VolumePath) -> Bytes {
     Bytes::copy_from_slice(target.as_str().as_bytes())
 }

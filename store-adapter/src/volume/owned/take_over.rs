@@ -5,7 +5,7 @@
 
 use super::area::{claim_epoch, ticket_epoch};
 use super::claim::{Claim, Ticket};
-use super::{Area, OwnedError, OwnedFiles, PresentOwner, current_path, remove_if_there};
+use super::{Area, CurrentOwner, OwnedError, OwnedFiles, current_path, remove_if_exists};
 use crate::fault::{Fault, planted};
 use crate::ids::{BrokerId, OwnerEpoch};
 use crate::volume::{DirEntry, VolumeError};
@@ -24,14 +24,14 @@ impl OwnedFiles {
     /// # Errors
     /// `Stale` if a higher epoch claimed the area or, where the epoch is a counter, this number is
     /// taken. After `NotApplied` or `MaybeApplied`, the takeover may be incomplete: retry.
-    pub async fn take_over(&self, area: Area, owner: PresentOwner) -> Result<Claim, OwnedError> {
+    pub async fn take_over(&self, area: Area, owner: CurrentOwner) -> Result<Claim, OwnedError> {
         self.make_area(area).await?;
         match self.make_claim(area, owner.epoch).await {
             Err(VolumeError::AlreadyExists { .. }) if !area.counts_claims() => {}
             Err(VolumeError::AlreadyExists { .. }) => return Err(OwnedError::Stale),
             outcome => outcome.map_err(OwnedError::NotApplied)?,
         }
-        self.take(area, owner).await
+        self.complete_takeover(area, owner).await
     }
 
     /// Claims the next number of `area` for `broker` and takes the area over. The number is
@@ -50,7 +50,7 @@ impl OwnedFiles {
         let mut highest = self.highest_claim(area).await?;
         for _ in 0..CLAIM_TRIES {
             let number = highest.saturating_add(1);
-            let owner = PresentOwner {
+            let owner = CurrentOwner {
                 epoch: OwnerEpoch::single(number),
                 broker,
                 instance: instance.unwrap_or(number),
@@ -58,7 +58,7 @@ impl OwnedFiles {
             match self.make_claim(area, owner.epoch).await {
                 Err(VolumeError::AlreadyExists { .. }) => highest = number,
                 Err(error) => return Err(OwnedError::NotApplied(error)),
-                Ok(()) => match self.take(area, owner).await {
+                Ok(()) => match self.complete_takeover(area, owner).await {
                     // This listing is fresh, because it follows our own create.
                     Err(OwnedError::Stale) => {
                         highest = number.max(self.highest_claim(area).await?);
@@ -102,7 +102,11 @@ impl OwnedFiles {
     }
 
     /// Completes the takeover after the claim file has been created.
-    async fn take(&self, area: Area, owner: PresentOwner) -> Result<Claim, OwnedError> {
+    async fn complete_takeover(
+        &self,
+        area: Area,
+        owner: CurrentOwner,
+    ) -> Result<Claim, OwnedError> {
         let claim = Claim::new(self.clone(), area, owner);
         let (ticket, file) = claim.new_ticket(false).await?;
         let current = owner.encode(area).map_err(|error| OwnedError::Damaged {
@@ -113,7 +117,7 @@ impl OwnedFiles {
         // NFS shows the content to other hosts only after the file is closed.
         drop(file);
         let swept = match wrote {
-            Ok(()) => self.give_way_or_sweep(&claim, &ticket).await,
+            Ok(()) => self.first_sweep(&claim, &ticket).await,
             Err(error) => Err(OwnedError::NotApplied(error)),
         };
         let mut names = match swept {
@@ -131,36 +135,32 @@ impl OwnedFiles {
             Ok(()) => {}
             // A higher epoch swept the ticket, or a restarted NFS server got the request twice.
             Err(error) if error.is_not_found() => {
-                self.names_unless_outbid(&claim).await?;
+                self.list_unless_superseded(&claim).await?;
                 return Err(OwnedError::MaybeApplied(error));
             }
             Err(error) => return Err(claim.rename_failed(&ticket, error).await),
         }
         if !planted(Fault::NoSecondSweep) {
-            names = self.names_in(&claim).await?;
+            names = self.list_area(&claim).await?;
             if self.sweep(&claim, &names, None).await? {
                 // A listed ticket may have been renamed before its unlink, so list again.
-                names = self.names_in(&claim).await?;
+                names = self.list_area(&claim).await?;
             }
-            claim.note_condemned(&names).await?;
+            claim.load_condemned(&names).await?;
         }
         self.remove_obsolete(&claim, &names).await;
         Ok(claim)
     }
 
     /// Fails with `Stale` if there is a higher claim. Otherwise runs the first sweep.
-    async fn give_way_or_sweep(
-        &self,
-        claim: &Claim,
-        own: &Ticket,
-    ) -> Result<Vec<DirEntry>, OwnedError> {
-        let names = self.names_unless_outbid(claim).await?;
+    async fn first_sweep(&self, claim: &Claim, own: &Ticket) -> Result<Vec<DirEntry>, OwnedError> {
+        let names = self.list_unless_superseded(claim).await?;
         self.sweep(claim, &names, Some(own)).await?;
         Ok(names)
     }
 
-    async fn names_unless_outbid(&self, claim: &Claim) -> Result<Vec<DirEntry>, OwnedError> {
-        let names = self.names_in(claim).await?;
+    async fn list_unless_superseded(&self, claim: &Claim) -> Result<Vec<DirEntry>, OwnedError> {
+        let names = self.list_area(claim).await?;
         if claims(&names).any(|(_, epoch)| epoch > claim.epoch()) {
             return Err(OwnedError::Stale);
         }
@@ -168,7 +168,7 @@ impl OwnedFiles {
     }
 
     /// Lists the area. The listing is fresh, because it follows our own create or rename there.
-    async fn names_in(&self, claim: &Claim) -> Result<Vec<DirEntry>, OwnedError> {
+    async fn list_area(&self, claim: &Claim) -> Result<Vec<DirEntry>, OwnedError> {
         let names = self.volume().list(&claim.area().dir()).await;
         names.map_err(OwnedError::NotApplied)
     }
@@ -187,7 +187,7 @@ impl OwnedFiles {
             if lower && own.is_none_or(|own| own.name != entry.name) {
                 found = true;
                 let path = claim.area().dir().join(&entry.name);
-                let removed = remove_if_there(self.volume(), &path).await;
+                let removed = remove_if_exists(self.volume(), &path).await;
                 removed.map_err(OwnedError::NotApplied)?;
             }
         }
@@ -201,7 +201,7 @@ impl OwnedFiles {
         for DirEntry { name, .. } in names {
             let is_lower = claim_epoch(name).is_some_and(|epoch| epoch < claim.epoch());
             if (is_lower || name.starts_with(".nfs"))
-                && let Err(error) = remove_if_there(self.volume(), &dir.join(name)).await
+                && let Err(error) = remove_if_exists(self.volume(), &dir.join(name)).await
             {
                 tracing::debug!(%error, "failed to remove a file of a former owner");
             }

@@ -38,10 +38,10 @@ impl PosixFile {
 
     /// Reads up to `len` bytes. The file's length bounds the allocation.
     fn read_range(&self, offset: u64, len: usize) -> Result<Bytes, VolumeError> {
-        let there = self.len()?.saturating_sub(offset);
+        let available = self.len()?.saturating_sub(offset);
         self.read_exactly(
             offset,
-            len.min(usize::try_from(there).unwrap_or(usize::MAX)),
+            len.min(usize::try_from(available).unwrap_or(usize::MAX)),
         )
     }
 
@@ -96,16 +96,16 @@ impl PosixFile {
 /// The buffers for the next write call, starting at byte `within` of the first part.
 fn next_call(parts: &[Bytes], mut within: usize) -> SmallVec<[IoSlice<'_>; 64]> {
     let mut slices = SmallVec::new();
-    let mut room = WRITE_CALL_BYTES;
+    let mut budget = WRITE_CALL_BYTES;
     for bytes in parts {
-        if room == 0 || slices.len() == WRITE_CALL_PARTS {
+        if budget == 0 || slices.len() == WRITE_CALL_PARTS {
             break;
         }
-        let take = room.min(bytes.len() - within);
+        let take = budget.min(bytes.len() - within);
         if take > 0 {
             slices.push(IoSlice::new(&bytes[within..within + take]));
         }
-        room -= take;
+        budget -= take;
         within = 0;
     }
     slices
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_call_writes_a_bounded_slice() {
+    fn write_call_is_limited_in_bytes_and_buffers() {
         let large = vec![Bytes::from(vec![0; 200_000]); 3];
         let lens = |slices: &[IoSlice<'_>]| slices.iter().map(|s| s.len()).collect::<Vec<_>>();
         assert_eq!(lens(&next_call(&large, 0)), [200_000, 62_144]);

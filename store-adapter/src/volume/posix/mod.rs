@@ -59,7 +59,7 @@ impl PosixVolume {
         let missing: Vec<&Path> = root.ancestors().take_while(|dir| !dir.exists()).collect();
         std::fs::create_dir_all(&root).map_err(|e| failed(&e))?;
         let volume = Self::existing(&root)?;
-        if let Err(error) = close_if_new(&volume.root, !missing.is_empty()) {
+        if let Err(error) = restrict_if_new(&volume.root, !missing.is_empty()) {
             tracing::warn!(
                 %error,
                 path = %root.display(),
@@ -126,7 +126,7 @@ impl PosixVolume {
         &self.root
     }
 
-    fn full(&self, path: &VolumePath) -> PathBuf {
+    fn full_path(&self, path: &VolumePath) -> PathBuf {
         // `Path::join` of an empty string would add a trailing slash, which is harmless.
         self.root.join(path.as_str())
     }
@@ -141,7 +141,7 @@ impl PosixVolume {
         if let Some(directories) = &self.nfs {
             return directories.at(path, call);
         }
-        call(CWD, &self.full(path))
+        call(CWD, &self.full_path(path))
     }
 
     fn open_fd(
@@ -196,15 +196,15 @@ impl PosixVolume {
     }
 
     fn make_dirs(&self, dir: &VolumePath) -> Result<(), VolumeError> {
-        let mut above = VolumePath::root();
+        let mut parent = VolumePath::root();
         for name in dir.as_str().split('/').filter(|name| !name.is_empty()) {
-            let path = above.join(name);
+            let path = parent.join(name);
             let mode = Mode::from_raw_mode(0o755);
             match retry_on_intr(|| self.resolve(&path, |dir, name| mkdirat(dir, name, mode))) {
-                Ok(()) | Err(Errno::EXIST) => self.fsync_dir(&above)?,
+                Ok(()) | Err(Errno::EXIST) => self.fsync_dir(&parent)?,
                 Err(errno) => return Err(error(&path, "create directory", errno)),
             }
-            above = path;
+            parent = path;
         }
         // The last component may already exist as something other than a directory.
         self.open_fd(dir, OFlags::RDONLY | OFlags::DIRECTORY, "open directory")?;
@@ -287,7 +287,7 @@ impl Volume for PosixVolume {
     #[cfg(target_os = "linux")]
     fn swap<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, bool> {
         blocking(move || {
-            let (old, new) = (self.full(from), self.full(to));
+            let (old, new) = (self.full_path(from), self.full_path(to));
             let failed = |errno| error(from, "rename", errno);
             if self.reuses && reuse::exchange(&old, &new).map_err(failed)? {
                 return Ok(true);
@@ -306,7 +306,7 @@ impl Volume for PosixVolume {
             // Without NONBLOCK, the call would wait for another process's lease to end.
             let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK;
             let file = self.open_file(path, flags, "open")?;
-            let seized = reuse::seize(&file.file.fd, len);
+            let seized = reuse::lease_and_truncate(&file.file.fd, len);
             let seized = seized.map_err(|errno| error(path, "truncate", errno))?;
             Ok(seized.then(|| shared(file)))
         })
@@ -353,13 +353,13 @@ impl Volume for PosixVolume {
 
 /// Removes the permissions of other users from an empty root. An existing world-writable root is
 /// left unchanged, because brokers may depend on those permissions.
-fn close_if_new(root: &Path, is_created: bool) -> std::io::Result<()> {
+fn restrict_if_new(root: &Path, is_created: bool) -> std::io::Result<()> {
     let (metadata, user) = (root.metadata()?, rustix::process::geteuid());
     let mode = metadata.permissions().mode();
     // Exception: the container image's directory has the mode of /tmp, but belongs to this user.
-    let is_of_image = mode & 0o1000 != 0 && metadata.uid() == user.as_raw() && !user.is_root();
+    let is_image_dir = mode & 0o1000 != 0 && metadata.uid() == user.as_raw() && !user.is_root();
     let is_data = |entry: std::fs::DirEntry| entry.file_name() != "lost+found";
-    let is_open = mode & 0o007 != 0 && (is_created || is_of_image || mode & 0o002 == 0);
+    let is_open = mode & 0o007 != 0 && (is_created || is_image_dir || mode & 0o002 == 0);
     if is_open && !root.read_dir()?.flatten().any(is_data) {
         std::fs::set_permissions(root, std::fs::Permissions::from_mode(mode & !0o007))?;
     }
@@ -414,7 +414,7 @@ fn io_error(path: &VolumePath, what: &'static str, cause: &std::io::Error) -> Vo
     match Errno::from_io_error(cause) {
         Some(errno) => error(path, what, errno),
         None => VolumeError::Io {
-            path: named(path),
+            path: display_path(path),
             what,
             cause: cause.to_string(),
         },
@@ -422,7 +422,7 @@ fn io_error(path: &VolumePath, what: &'static str, cause: &std::io::Error) -> Vo
 }
 
 /// The path as shown in errors. The root's own path is empty.
-fn named(path: &VolumePath) -> String {
+fn display_path(path: &VolumePath) -> String {
     match path.as_str() {
         "" => "the data directory".to_owned(),
         name => name.to_owned(),
@@ -430,7 +430,7 @@ fn named(path: &VolumePath) -> String {
 }
 
 fn error(path: &VolumePath, what: &'static str, errno: Errno) -> VolumeError {
-    let path = named(path);
+    let path = display_path(path);
     match errno {
         Errno::NOENT => VolumeError::NotFound { path },
         Errno::EXIST => VolumeError::AlreadyExists { path },
@@ -450,7 +450,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_have_their_reason() {
+    fn errno_maps_to_the_matching_volume_error() {
         let path = VolumePath::root().join("a");
         let of = |errno| error(&path, "write", errno);
         let name = || "a".to_owned();
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_or_empty_read_is_repeated_a_few_times() {
+    fn stale_or_empty_read_is_retried_a_few_times() {
         let failed = |errno| Err(error(&VolumePath::root(), "read", errno));
         let (empty, whole) = (Ok(Bytes::new()), Ok(Bytes::from("{}")));
         let after = |first: &[Result<Bytes, VolumeError>]| {
@@ -489,7 +489,7 @@ mod tests {
 
     #[test]
     #[cfg(debug_assertions)]
-    fn a_tokio_worker_may_not_poll_it() {
+    fn polling_on_a_tokio_worker_panics() {
         let dir = tempfile::tempdir().unwrap();
         let volume = PosixVolume::open(dir.path()).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread()

@@ -32,8 +32,8 @@ impl Mount {
             Some((point, Self { kind, options }))
         });
         // If several mounts share a mount point, the last one is visible.
-        let above = mounts.filter(|(point, _)| dir.starts_with(point));
-        Some(above.max_by_key(|(point, _)| point.len())?.1)
+        let enclosing = mounts.filter(|(point, _)| dir.starts_with(point));
+        Some(enclosing.max_by_key(|(point, _)| point.len())?.1)
     }
 
     fn has(&self, option: &str) -> bool {
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_innermost_mount_decides() {
+    fn innermost_mount_is_selected() {
         let table = "/dev/vda / ext4 rw 0 0\n\
                      a:/x /mnt/a\\040b nfs rw,hard,vers=3 0 0\n\
                      systemd-1 /mnt/good autofs rw 0 0\n\

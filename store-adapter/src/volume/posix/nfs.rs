@@ -22,7 +22,7 @@ const DIRECTORY: OFlags = OFlags::RDONLY
 #[derive(Debug)]
 pub(super) struct Directories {
     root: OwnedFd,
-    kept: Mutex<BTreeMap<VolumePath, Arc<OwnedFd>>>,
+    cached: Mutex<BTreeMap<VolumePath, Arc<OwnedFd>>>,
 }
 
 impl Directories {
@@ -32,8 +32,8 @@ impl Directories {
             return Ok(None);
         }
         let root = rustix::fs::open(root, DIRECTORY, Mode::empty())?;
-        let kept = Mutex::default();
-        Ok(Some(Self { root, kept }))
+        let cached = Mutex::default();
+        Ok(Some(Self { root, cached }))
     }
 
     /// NFS keeps a directory's locks on the client, so only users of this mount contend.
@@ -52,20 +52,20 @@ impl Directories {
             return call(self.root.as_fd(), &Path::new(".").join(path.as_str()));
         }
         let parent = path.parent();
-        let kept = self.kept.lock().get(&parent).cloned();
-        let dir = if let Some(dir) = kept {
+        let cached = self.cached.lock().get(&parent).cloned();
+        let dir = if let Some(dir) = cached {
             dir
         } else {
             let dir = rustix::fs::openat(&self.root, parent.as_str(), DIRECTORY, Mode::empty());
             let dir = Arc::new(dir?);
-            self.kept.lock().insert(parent.clone(), dir.clone());
+            self.cached.lock().insert(parent.clone(), dir.clone());
             dir
         };
         call(dir.as_fd(), Path::new(path.file_name())).inspect_err(|errno| {
             // An operator may have removed the directory.
             let exists = || rustix::fs::fstat(&dir).is_ok_and(|stat| stat.st_nlink > 0);
             if *errno == Errno::STALE || (*errno == Errno::NOENT && !exists()) {
-                self.kept.lock().remove(&parent);
+                self.cached.lock().remove(&parent);
             }
         })
     }

@@ -33,7 +33,7 @@ pub(super) fn exchange(from: &Path, to: &Path) -> Result<bool> {
 
 /// Takes an exclusive lease and truncates the file to at most `len` bytes. Returns `false` if it is
 /// open elsewhere or has another name. Later opens block until `fd` is closed.
-pub(super) fn seize(fd: &OwnedFd, len: u64) -> Result<bool> {
+pub(super) fn lease_and_truncate(fd: &OwnedFd, len: u64) -> Result<bool> {
     if !lease(fd) {
         return Ok(false);
     }

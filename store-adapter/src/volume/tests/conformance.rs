@@ -47,7 +47,7 @@ fn files_are_created_once_and_read_back() {
 }
 
 #[test]
-fn reads_end_with_the_file() {
+fn reads_stop_at_the_end_of_the_file() {
     on_each_volume(async |volume| {
         put(&volume, "a", "0123456789").await;
         let file = volume.open(&path("a")).await.unwrap();
@@ -63,7 +63,7 @@ fn reads_end_with_the_file() {
 }
 
 #[test]
-fn large_writes_of_many_parts_arrive_whole() {
+fn large_vectored_write_is_complete() {
     on_each_volume(async |volume| {
         // More buffers than one write call accepts, mixing small, large and empty ones.
         let part = |i: usize| {
@@ -86,7 +86,7 @@ fn large_writes_of_many_parts_arrive_whole() {
 }
 
 #[test]
-fn renames_replace_and_open_files_stay_what_they_were() {
+fn rename_replaces_the_target_and_open_handles_keep_their_file() {
     on_each_volume(async |volume| {
         put(&volume, "old", "old").await;
         put(&volume, "new", "new").await;
@@ -114,7 +114,7 @@ fn renames_replace_and_open_files_stay_what_they_were() {
 }
 
 #[test]
-fn directories_are_made_listed_in_order_and_removed_empty() {
+fn directories_list_sorted_and_are_removed_only_when_empty() {
     on_each_volume(async |volume| {
         let dir = path("x/y/z");
         for _ in 0..2 {
@@ -192,7 +192,7 @@ fn odd_names_work() {
 }
 
 #[test]
-fn space_is_reserved_without_a_length() {
+fn allocate_does_not_change_the_file_length() {
     on_each_volume(async |volume| {
         let file = volume.create_new(&path("a")).await.unwrap();
         file.allocate(1 << 16).await.unwrap();
@@ -204,7 +204,7 @@ fn space_is_reserved_without_a_length() {
 }
 
 #[test]
-fn a_full_file_system_says_so() {
+fn full_file_system_returns_no_space() {
     block_on(async {
         // On Linux, every write to `/dev/full` fails with ENOSPC.
         let volume = PosixVolume::open("/dev").unwrap();
@@ -221,7 +221,7 @@ fn a_full_file_system_says_so() {
 }
 
 #[test]
-fn a_root_that_is_no_directory_is_refused() {
+fn root_that_is_not_a_directory_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     std::fs::File::create(&file).unwrap();

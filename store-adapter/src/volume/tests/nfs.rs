@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use tokio::sync::Semaphore;
 
-use super::owned::{Still, owner};
+use super::owned::{FrozenClock, owner};
 use super::{counter, path};
 use crate::runtime::BoxFuture;
 use crate::volume::memory::{Staleness, Step, StepHook, StepOp, StepOutcome};
@@ -36,7 +36,7 @@ async fn mounted(stalls: fn(&Step) -> bool) -> (MemoryVolume, Arc<dyn Volume>, A
     let file = server.create_new(&path("file")).await.unwrap();
     file.write_at(0, &["old".into()]).await.unwrap();
     let staleness = Staleness {
-        clock: Arc::new(Still),
+        clock: Arc::new(FrozenClock),
         age_max: Duration::ZERO,
         seed: 0,
     };
@@ -111,7 +111,7 @@ fn a_rename_waits_for_reads_in_flight() {
 }
 
 #[test]
-fn a_takeover_outlasts_a_repeated_rename_and_removes_the_files_of_dead_clients() {
+fn takeover_survives_a_retransmitted_rename_and_removes_nfs_leftovers() {
     block_on(async {
         let (server, client, permits) = mounted(|step| step.op == StepOp::Rename).await;
         let files = OwnedFiles::new(client, counter(0));

@@ -30,33 +30,36 @@ async fn names(volume: &dyn Volume, dir: &VolumePath) -> Vec<String> {
 }
 
 #[test]
-fn what_is_changed_over_a_volume_is_seen_there_only() {
+fn changes_are_visible_only_in_the_overlay() {
     block_on(async {
-        let below: Arc<dyn Volume> = Arc::new(MemoryVolume::new());
-        below.create_dir_all(&path("d/empty")).await.unwrap();
+        let lower: Arc<dyn Volume> = Arc::new(MemoryVolume::new());
+        lower.create_dir_all(&path("d/empty")).await.unwrap();
         for (name, content) in [("d/a", "a"), ("d/b", "b"), ("d/c", "c"), ("e", "e")] {
-            put(below.as_ref(), name, content).await;
+            put(lower.as_ref(), name, content).await;
         }
-        let over = Overlay::new(Arc::clone(&below));
-        let taken = over.create_new(&path("d/a")).await.unwrap_err();
+        let overlay = Overlay::new(Arc::clone(&lower));
+        let taken = overlay.create_new(&path("d/a")).await.unwrap_err();
         assert_eq!(taken.to_string(), "d/a: already exists");
-        let file = over.open(&path("d/a")).await.unwrap();
+        let file = overlay.open(&path("d/a")).await.unwrap();
         assert!(file.write_at(0, &[Bytes::from_static(b"x")]).await.is_err());
         file.sync_data().await.unwrap();
         // Replace, rename, modify, unlink and recreate files of the underlying volume.
-        put(&over, "d/t", "new a").await;
-        over.rename(&path("d/t"), &path("d/a")).await.unwrap();
-        over.rename(&path("d/b"), &path("d/moved")).await.unwrap();
-        let file = over.open_write(&path("d/c")).await.unwrap();
+        put(&overlay, "d/t", "new a").await;
+        overlay.rename(&path("d/t"), &path("d/a")).await.unwrap();
+        overlay
+            .rename(&path("d/b"), &path("d/moved"))
+            .await
+            .unwrap();
+        let file = overlay.open_write(&path("d/c")).await.unwrap();
         file.write_at(1, &[Bytes::from_static(b"!")]).await.unwrap();
-        over.remove(&path("e")).await.unwrap();
-        assert!(over.remove(&path("e")).await.unwrap_err().is_not_found());
-        put(&over, "e", "another").await;
-        over.remove(&path("e")).await.unwrap();
-        over.remove_dir(&path("d/empty")).await.unwrap();
-        assert!(over.remove_dir(&path("d")).await.is_err());
-        over.create_dir_all(&path("made")).await.unwrap();
-        put(&over, "made/f", "f").await;
+        overlay.remove(&path("e")).await.unwrap();
+        assert!(overlay.remove(&path("e")).await.unwrap_err().is_not_found());
+        put(&overlay, "e", "another").await;
+        overlay.remove(&path("e")).await.unwrap();
+        overlay.remove_dir(&path("d/empty")).await.unwrap();
+        assert!(overlay.remove_dir(&path("d")).await.is_err());
+        overlay.create_dir_all(&path("made")).await.unwrap();
+        put(&overlay, "made/f", "f").await;
         for (name, content) in [
             ("d/a", Some("new a")),
             ("d/b", None),
@@ -66,21 +69,21 @@ fn what_is_changed_over_a_volume_is_seen_there_only() {
             ("e", None),
             ("made/f", Some("f")),
         ] {
-            assert_eq!(text(&over, name).await.as_deref(), content, "{name}");
-            assert_eq!(over.open(&path(name)).await.is_ok(), content.is_some());
+            assert_eq!(text(&overlay, name).await.as_deref(), content, "{name}");
+            assert_eq!(overlay.open(&path(name)).await.is_ok(), content.is_some());
         }
-        assert_eq!(names(&over, &path("d")).await, ["a", "c", "moved"]);
-        assert_eq!(names(&over, &VolumePath::root()).await, ["d", "made"]);
-        let gone = over.list(&path("d/empty")).await.unwrap_err();
+        assert_eq!(names(&overlay, &path("d")).await, ["a", "c", "moved"]);
+        assert_eq!(names(&overlay, &VolumePath::root()).await, ["d", "made"]);
+        let gone = overlay.list(&path("d/empty")).await.unwrap_err();
         assert!(gone.is_not_found());
 
-        assert_eq!(names(below.as_ref(), &VolumePath::root()).await, ["d", "e"]);
+        assert_eq!(names(lower.as_ref(), &VolumePath::root()).await, ["d", "e"]);
         assert_eq!(
-            names(below.as_ref(), &path("d")).await,
+            names(lower.as_ref(), &path("d")).await,
             ["a", "b", "c", "empty"]
         );
         for (name, content) in [("d/a", "a"), ("d/b", "b"), ("d/c", "c"), ("e", "e")] {
-            assert_eq!(text(below.as_ref(), name).await.as_deref(), Some(content));
+            assert_eq!(text(lower.as_ref(), name).await.as_deref(), Some(content));
         }
     });
 }

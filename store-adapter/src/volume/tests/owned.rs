@@ -9,14 +9,14 @@ use super::{counter, on_each_volume, path};
 use crate::ids::{BrokerId, OwnerEpoch, ShardId};
 use crate::runtime::{BoxFuture, Clock};
 use crate::volume::memory::{Staleness, Step, StepHook, StepOutcome};
-use crate::volume::owned::{Area, OwnedError, OwnedFiles, PresentOwner};
-use crate::volume::sum::with_sum;
+use crate::volume::owned::{Area, CurrentOwner, OwnedError, OwnedFiles};
+use crate::volume::sum::with_checksum;
 use crate::volume::{MemoryVolume, Volume, VolumePath, block_on};
 
 const SLOT: Area = Area::TxnSlot(7);
 
-pub(super) fn owner(assignment: u32, instance: u64) -> PresentOwner {
-    PresentOwner {
+pub(super) fn owner(assignment: u32, instance: u64) -> CurrentOwner {
+    CurrentOwner {
         epoch: OwnerEpoch {
             assignment,
             instance,
@@ -65,7 +65,7 @@ fn the_owner_reads_what_it_wrote() {
 }
 
 #[test]
-fn a_higher_epoch_ends_the_lower_one() {
+fn higher_epoch_fences_the_lower_one() {
     on_each_volume(async |volume| {
         let (files, target) = with_target(&volume).await;
         let old = files.take_over(SLOT, owner(9, 10)).await.unwrap();
@@ -115,7 +115,7 @@ fn the_same_instance_may_take_over_again() {
 }
 
 #[test]
-fn broker_and_controller_areas_count() {
+fn broker_and_controller_epochs_are_counters() {
     on_each_volume(async |volume| {
         let files = OwnedFiles::new(volume.clone(), counter(0));
         let area = Area::Broker(BrokerId(3));
@@ -150,12 +150,12 @@ fn broker_and_controller_areas_count() {
             .read(&Area::Controller.dir().join("current.json"), 100)
             .await;
         let expected: &[u8] = br#"{"epoch":"10","broker":"kaas-3","instance":2}"#;
-        assert_eq!(bytes.unwrap(), with_sum(expected));
+        assert_eq!(bytes.unwrap(), with_checksum(expected));
     });
 }
 
 #[test]
-fn a_flipped_present_owner_is_damage_and_nobody_else() {
+fn bit_flip_in_current_json_is_reported_as_corruption() {
     on_each_volume(async |volume| {
         let (files, _) = with_target(&volume).await;
         let claim = files.take_over(SLOT, owner(1, 1)).await.unwrap();
@@ -167,9 +167,9 @@ fn a_flipped_present_owner_is_damage_and_nobody_else() {
             let mut bytes = whole.to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
             file.write_at(0, &[Bytes::from(bytes)]).await.unwrap();
-            let damaged = claim.check().await;
-            let Err(OwnedError::Damaged { path, .. }) = damaged else {
-                panic!("bit {bit}: {damaged:?}");
+            let outcome = claim.check().await;
+            let Err(OwnedError::Damaged { path, .. }) = outcome else {
+                panic!("bit {bit}: {outcome:?}");
             };
             assert_eq!(path, current.to_string());
         }
@@ -180,7 +180,7 @@ fn a_flipped_present_owner_is_damage_and_nobody_else() {
 }
 
 #[test]
-fn what_was_written_and_is_gone_is_damaged() {
+fn lost_empty_or_oversized_target_is_reported_as_corrupt() {
     on_each_volume(async |volume| {
         let (files, target) = with_target(&volume).await;
         let claim = files.take_over(SLOT, owner(1, 1)).await.unwrap();
@@ -191,18 +191,18 @@ fn what_was_written_and_is_gone_is_damaged() {
             .replace(&target, Bytes::from_static(b"12345"))
             .await
             .unwrap();
-        let damage = async || match claim.read(&target, 4).await {
+        let corruption = async || match claim.read(&target, 4).await {
             Err(OwnedError::Damaged { path, why }) => {
                 assert_eq!(path, target.as_str());
                 why
             }
             other => panic!("{other:?}"),
         };
-        assert!(damage().await.contains("5 bytes"));
+        assert!(corruption().await.contains("5 bytes"));
         volume.remove(&target).await.unwrap();
-        assert!(damage().await.contains("missing"));
+        assert!(corruption().await.contains("missing"));
         volume.create_new(&target).await.unwrap();
-        assert!(damage().await.contains("empty"));
+        assert!(corruption().await.contains("empty"));
         // Other targets of the area are unaffected, even one in a missing directory.
         let other = target.parent().join("slot-7.prev.json");
         assert_eq!(claim.read(&other, 100).await, Ok(None));
@@ -211,7 +211,7 @@ fn what_was_written_and_is_gone_is_damaged() {
 }
 
 #[test]
-fn a_target_of_another_system_is_read_and_protected() {
+fn preexisting_target_is_marked_when_it_is_read() {
     on_each_volume(async |volume| {
         let (files, target) = with_target(&volume).await;
         let file = volume.create_new(&target).await.unwrap();
@@ -227,7 +227,7 @@ fn a_target_of_another_system_is_read_and_protected() {
 }
 
 #[test]
-fn a_damaged_present_owner_is_no_licence() {
+fn corrupt_or_missing_current_json_blocks_writes() {
     on_each_volume(async |volume| {
         let (files, target) = with_target(&volume).await;
         let claim = files.take_over(SLOT, owner(1, 1)).await.unwrap();
@@ -278,9 +278,9 @@ fn a_replace_into_a_missing_directory_leaves_nothing() {
 
 /// A hook that lets every step proceed.
 #[derive(Debug)]
-struct Free;
+struct NoFaults;
 
-impl StepHook for Free {
+impl StepHook for NoFaults {
     fn before(&self, _: &Step) -> BoxFuture<'static, StepOutcome> {
         Box::pin(std::future::ready(StepOutcome::Proceed))
     }
@@ -288,9 +288,9 @@ impl StepHook for Free {
 
 /// A clock that never advances, so a mount's cache entries never expire.
 #[derive(Debug)]
-pub(super) struct Still;
+pub(super) struct FrozenClock;
 
-impl Clock for Still {
+impl Clock for FrozenClock {
     fn wall_ms(&self) -> i64 {
         0
     }
@@ -303,16 +303,16 @@ impl Clock for Still {
 }
 
 #[test]
-fn a_mount_that_is_out_of_date_takes_over_what_is_there() {
+fn takeover_on_a_stale_mount_reads_the_current_content() {
     for seed in 0..30 {
         let tree = MemoryVolume::new();
         let mount = |seed| {
             let staleness = Staleness {
-                clock: Arc::new(Still),
+                clock: Arc::new(FrozenClock),
                 age_max: Duration::from_mins(1),
                 seed,
             };
-            let volume: Arc<dyn Volume> = Arc::new(tree.mount(Arc::new(Free), Some(staleness)));
+            let volume: Arc<dyn Volume> = Arc::new(tree.mount(Arc::new(NoFaults), Some(staleness)));
             volume
         };
         let (here, there) = (mount(seed), mount(seed + 100));
@@ -328,10 +328,10 @@ fn a_mount_that_is_out_of_date_takes_over_what_is_there() {
                 .replace(&target, Bytes::from_static(b"1"))
                 .await
                 .unwrap();
-            let taker = other.take_over(SLOT, owner(2, 2)).await.unwrap();
-            let text = taker.read(&target, 100).await.unwrap().unwrap();
+            let successor = other.take_over(SLOT, owner(2, 2)).await.unwrap();
+            let text = successor.read(&target, 100).await.unwrap().unwrap();
             assert_eq!(&text[..], b"1");
-            taker
+            successor
                 .replace(&target, Bytes::from_static(b"2"))
                 .await
                 .unwrap();

@@ -14,7 +14,7 @@ use crate::fault::{Fault, plant};
 use crate::ids::{BrokerId, OwnerEpoch};
 use crate::runtime::BoxFuture;
 use crate::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
-use crate::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
+use crate::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 use crate::volume::{Volume, VolumePath};
 
 const AREA: Area = Area::GroupSlot(3);
@@ -25,13 +25,13 @@ fn targets() -> [VolumePath; 2] {
 
 /// Gives the steps in the range `steps` the given `outcome`, and lets all others proceed.
 #[derive(Debug)]
-struct At {
+struct InjectAt {
     steps: Range<usize>,
     outcome: StepOutcome,
     count: Mutex<usize>,
 }
 
-impl StepHook for At {
+impl StepHook for InjectAt {
     fn before(&self, _: &Step) -> BoxFuture<'static, StepOutcome> {
         let mut count = self.count.lock();
         let outcome = if self.steps.contains(&count) {
@@ -61,8 +61,8 @@ impl Known {
     }
 }
 
-fn owner(instance: u64) -> PresentOwner {
-    PresentOwner {
+fn owner(instance: u64) -> CurrentOwner {
+    CurrentOwner {
         epoch: OwnerEpoch {
             assignment: 1,
             instance,
@@ -88,7 +88,7 @@ async fn take_over(files: &OwnedFiles, instance: u64) -> Claim {
     }
 }
 
-async fn read_surely(claim: &Claim, target: &VolumePath) -> Option<String> {
+async fn read_with_retry(claim: &Claim, target: &VolumePath) -> Option<String> {
     loop {
         match read(claim, target).await {
             Ok(text) => return text,
@@ -100,10 +100,10 @@ async fn read_surely(claim: &Claim, target: &VolumePath) -> Option<String> {
 
 /// One broker instance: takes over, checks what it reads, and writes each target four times. The
 /// second target reuses its files, for both shorter and longer content.
-async fn live(files: OwnedFiles, instance: u64, known: Arc<Mutex<Known>>) {
+async fn run_owner(files: OwnedFiles, instance: u64, known: Arc<Mutex<Known>>) {
     let claim = take_over(&files, instance).await;
     for target in targets() {
-        let text = read_surely(&claim, &target).await;
+        let text = read_with_retry(&claim, &target).await;
         let mut known = known.lock();
         assert!(
             known.allows(&target, text.as_deref()),
@@ -124,12 +124,12 @@ async fn live(files: OwnedFiles, instance: u64, known: Arc<Mutex<Known>>) {
             let now = match outcome {
                 Ok(()) => Some(text),
                 Err(OwnedError::NotApplied(_)) => {
-                    let found = read_surely(&claim, &target).await;
+                    let found = read_with_retry(&claim, &target).await;
                     assert_eq!(found, before, "not applied");
                     before
                 }
                 Err(OwnedError::MaybeApplied(_)) => {
-                    let found = read_surely(&claim, &target).await;
+                    let found = read_with_retry(&claim, &target).await;
                     let either = found == before || found.as_ref() == Some(&text);
                     assert!(either, "{found:?}");
                     found
@@ -146,9 +146,9 @@ async fn live(files: OwnedFiles, instance: u64, known: Arc<Mutex<Known>>) {
 }
 
 /// Polls the future once. Returns `false` if a simulated crash stopped it.
-fn run(life: impl Future<Output = ()>) -> bool {
+fn run(future: impl Future<Output = ()>) -> bool {
     let mut context = Context::from_waker(Waker::noop());
-    matches!(pin!(life).poll(&mut context), Poll::Ready(()))
+    matches!(pin!(future).poll(&mut context), Poll::Ready(()))
 }
 
 struct World {
@@ -174,39 +174,39 @@ impl World {
 
     /// Runs the next instance, injecting `outcome` at `steps`. Returns whether it finished, and how
     /// many steps it took.
-    fn life(&mut self, steps: Range<usize>, outcome: StepOutcome) -> (bool, usize) {
+    fn run_instance(&mut self, steps: Range<usize>, outcome: StepOutcome) -> (bool, usize) {
         self.instance += 1;
         let count = Mutex::new(0);
-        let hook = Arc::new(At {
+        let hook = Arc::new(InjectAt {
             steps,
             outcome,
             count,
         });
         let mount = Arc::new(self.volume.mount(hook.clone(), None));
         let files = OwnedFiles::new(mount, counter(self.instance << 32));
-        let ended = run(live(files, self.instance, self.known.clone()));
+        let ended = run(run_owner(files, self.instance, self.known.clone()));
         let steps = *hook.count.lock();
         (ended, steps)
     }
 
-    fn healthy_life(&mut self) {
-        let (ended, _) = self.life(0..0, StepOutcome::Proceed);
+    fn run_healthy_instance(&mut self) {
+        let (ended, _) = self.run_instance(0..0, StepOutcome::Proceed);
         assert!(ended);
     }
 }
 
 fn each_step(outcome: StepOutcome, width: usize, mut then: impl FnMut(&mut World, usize)) {
-    let (ended, steps) = World::new().life(0..0, StepOutcome::Proceed);
+    let (ended, steps) = World::new().run_instance(0..0, StepOutcome::Proceed);
     assert!(ended);
     assert!(steps > 40, "{steps}");
     // Inject both on an empty volume and on one with an earlier instance's files.
-    for lives_before in 0..2 {
+    for earlier_runs in 0..2 {
         for step in 0..steps {
             let mut world = World::new();
-            for _ in 0..lives_before {
-                world.healthy_life();
+            for _ in 0..earlier_runs {
+                world.run_healthy_instance();
             }
-            let (ended, done) = world.life(step..step + width, outcome);
+            let (ended, done) = world.run_instance(step..step + width, outcome);
             let stops = matches!(outcome, StepOutcome::Stop | StepOutcome::StopAfter);
             // The second instance takes fewer steps, so it may finish before the fault.
             assert_eq!(ended, !stops || done <= step, "step {step}");
@@ -216,17 +216,17 @@ fn each_step(outcome: StepOutcome, width: usize, mut then: impl FnMut(&mut World
 }
 
 #[test]
-fn a_kill_at_any_step_loses_nothing_acknowledged() {
+fn kill_at_any_step_loses_no_acknowledged_write() {
     for outcome in [StepOutcome::Stop, StepOutcome::StopAfter] {
         each_step(outcome, 1, |world, _| {
-            world.healthy_life();
-            world.healthy_life();
+            world.run_healthy_instance();
+            world.run_healthy_instance();
         });
     }
 }
 
 #[test]
-fn an_error_at_any_step_is_answered_truly() {
+fn error_at_any_step_is_classified_correctly() {
     let outcomes = [
         StepOutcome::Fail(StepFault::Io),
         StepOutcome::Fail(StepFault::NoSpace),
@@ -239,16 +239,16 @@ fn an_error_at_any_step_is_answered_truly() {
     for outcome in outcomes {
         // With consecutive errors, the cleanup fails too.
         for width in [1, 2, 5] {
-            each_step(outcome, width, |world, _| world.healthy_life());
+            each_step(outcome, width, |world, _| world.run_healthy_instance());
         }
     }
 }
 
 #[test]
-fn a_rename_that_a_server_executes_late_harms_nobody() {
+fn delayed_rename_has_no_effect() {
     each_step(StepOutcome::Late(StepFault::Io), 1, |world, step| {
         if step.is_multiple_of(2) {
-            world.healthy_life();
+            world.run_healthy_instance();
         }
         for step in world.volume.late() {
             let executed = world.volume.run_late(0);
@@ -257,7 +257,7 @@ fn a_rename_that_a_server_executes_late_harms_nobody() {
                 assert!(executed.unwrap_err().is_not_found());
             }
         }
-        world.healthy_life();
+        world.run_healthy_instance();
     });
 }
 
@@ -266,24 +266,24 @@ fn power_cuts(seeds: Range<u64>) {
         // After the kill, restart from the page cache and do some work before the power cut.
         if step.is_multiple_of(2) {
             let step = step / 2 + 10;
-            world.life(step..step + 1, StepOutcome::Stop);
+            world.run_instance(step..step + 1, StepOutcome::Stop);
         }
         for seed in seeds.clone() {
             world.volume.power_cut(seed);
-            world.life(step..step + 1, StepOutcome::StopAfter);
+            world.run_instance(step..step + 1, StepOutcome::StopAfter);
         }
         world.volume.power_cut(seeds.end);
-        world.healthy_life();
+        world.run_healthy_instance();
     });
 }
 
 #[test]
-fn a_power_cut_at_any_step_loses_nothing_acknowledged() {
+fn power_cut_at_any_step_loses_no_acknowledged_write() {
     power_cuts(0..12);
 }
 
 #[test]
-fn a_power_cut_finds_a_directory_that_is_not_synced() {
+fn missing_directory_sync_is_detected() {
     plant(Some(Fault::DirectoryNotSynced));
     let found = std::panic::catch_unwind(|| power_cuts(0..12));
     plant(None);

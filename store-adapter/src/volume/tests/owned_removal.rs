@@ -13,15 +13,15 @@ use crate::fault::{Fault, plant};
 use crate::ids::{BrokerId, OwnerEpoch};
 use crate::runtime::BoxFuture;
 use crate::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOutcome};
-use crate::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
+use crate::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 use crate::volume::{Volume, VolumePath, block_on};
 
 const AREA: Area = Area::GroupSlot(3);
 /// The content of a target that is deleted but not yet unlinked.
-const GONE: &str = "gone";
+const TOMBSTONE: &str = "gone";
 
-fn owner(instance: u64) -> PresentOwner {
-    PresentOwner {
+fn owner(instance: u64) -> CurrentOwner {
+    CurrentOwner {
         epoch: OwnerEpoch {
             assignment: 1,
             instance,
@@ -37,7 +37,7 @@ async fn names(volume: &Arc<dyn Volume>, dir: &VolumePath) -> Vec<String> {
 }
 
 #[test]
-fn a_removed_target_was_never_written() {
+fn removed_target_reads_as_never_written() {
     on_each_volume(async |volume| {
         volume.create_dir_all(&path("g")).await.unwrap();
         let files = OwnedFiles::new(volume.clone(), counter(0));
@@ -60,13 +60,13 @@ fn a_removed_target_was_never_written() {
 }
 
 #[test]
-fn only_the_owner_removes() {
+fn fenced_owner_cannot_remove_a_target() {
     on_each_volume(async |volume| {
         volume.create_dir_all(&path("g")).await.unwrap();
         let files = OwnedFiles::new(volume.clone(), counter(0));
         let target = path("g/x.json");
         let old = files.take_over(AREA, owner(1)).await.unwrap();
-        old.replace(&target, Bytes::from(GONE)).await.unwrap();
+        old.replace(&target, Bytes::from(TOMBSTONE)).await.unwrap();
         let new = files.take_over(AREA, owner(2)).await.unwrap();
         new.replace(&target, Bytes::from("new")).await.unwrap();
         assert_eq!(old.remove(&target).await, Err(OwnedError::Stale));
@@ -79,13 +79,13 @@ fn only_the_owner_removes() {
 
 /// Gives consecutive steps these outcomes, starting at step `from`. All others proceed.
 #[derive(Debug)]
-struct Disturb {
+struct InjectFrom {
     from: usize,
     outcomes: Vec<StepOutcome>,
     count: Mutex<usize>,
 }
 
-impl StepHook for Disturb {
+impl StepHook for InjectFrom {
     fn before(&self, _: &Step) -> BoxFuture<'static, StepOutcome> {
         let mut count = self.count.lock();
         let at = count.checked_sub(self.from);
@@ -97,7 +97,7 @@ impl StepHook for Disturb {
 }
 
 /// The contents that the target may have; `None` means deleted.
-type Known = Arc<Mutex<Vec<Option<String>>>>;
+type Expected = Arc<Mutex<Vec<Option<String>>>>;
 
 /// Retries the operation after `NotApplied` or `MaybeApplied`.
 macro_rules! until_done {
@@ -113,7 +113,7 @@ macro_rules! until_done {
 }
 
 /// The first path that is not condemned.
-async fn place(claim: &Claim) -> VolumePath {
+async fn first_usable_target(claim: &Claim) -> VolumePath {
     for number in 0..50 {
         let target = path(&format!("g/{number:02}.json"));
         if !until_done!(claim.is_condemned(&target)) {
@@ -124,32 +124,32 @@ async fn place(claim: &Claim) -> VolumePath {
 }
 
 /// Takes over, checks what it reads, writes a tombstone, removes the target, and rewrites it.
-async fn live(files: OwnedFiles, instance: u64, known: Known) {
+async fn run_owner(files: OwnedFiles, instance: u64, known: Expected) {
     let claim = until_done!(files.take_over(AREA, owner(instance)));
-    let target = place(&claim).await;
+    let target = first_usable_target(&claim).await;
     let read = until_done!(claim.read(&target, 100));
     let read = read.map(|bytes| String::from_utf8(bytes.to_vec()).unwrap());
-    let read = read.filter(|text| text != GONE);
+    let read = read.filter(|text| text != TOMBSTONE);
     assert!(
         known.lock().contains(&read),
         "{read:?} in {:?}",
         known.lock()
     );
     *known.lock() = vec![read, None];
-    until_done!(claim.replace(&target, Bytes::from(GONE)));
+    until_done!(claim.replace(&target, Bytes::from(TOMBSTONE)));
     *known.lock() = vec![None];
     // Whatever the outcome, the next write goes to the first path that is not condemned.
     drop(claim.remove(&target).await);
     let text = format!("by {instance}");
     known.lock().push(Some(text.clone()));
-    let target = place(&claim).await;
+    let target = first_usable_target(&claim).await;
     until_done!(claim.replace(&target, Bytes::from(text.clone())));
     *known.lock() = vec![Some(text)];
 }
 
 struct World {
     volume: MemoryVolume,
-    known: Known,
+    known: Expected,
     instance: u64,
 }
 
@@ -165,25 +165,25 @@ impl World {
     }
 
     /// Runs the next instance. Returns whether it finished, and how many steps it took.
-    fn life(&mut self, from: usize, outcomes: &[StepOutcome]) -> (bool, usize) {
+    fn run_instance(&mut self, from: usize, outcomes: &[StepOutcome]) -> (bool, usize) {
         self.instance += 1;
         let count = Mutex::new(0);
-        let hook = Arc::new(Disturb {
+        let hook = Arc::new(InjectFrom {
             from,
             outcomes: outcomes.to_vec(),
             count,
         });
         let mount = Arc::new(self.volume.mount(hook.clone(), None));
         let files = OwnedFiles::new(mount, counter(self.instance << 32));
-        let life = live(files, self.instance, self.known.clone());
+        let task = run_owner(files, self.instance, self.known.clone());
         let mut context = Context::from_waker(Waker::noop());
-        let ended = matches!(pin!(life).poll(&mut context), Poll::Ready(()));
+        let ended = matches!(pin!(task).poll(&mut context), Poll::Ready(()));
         let steps = *hook.count.lock();
         (ended, steps)
     }
 
-    fn healthy_life(&mut self) {
-        let (ended, _) = self.life(0, &[]);
+    fn run_healthy_instance(&mut self) {
+        let (ended, _) = self.run_instance(0, &[]);
         assert!(ended);
     }
 }
@@ -191,34 +191,34 @@ impl World {
 /// Injects `outcomes` at each step of an instance that finds a target, and then calls `then`.
 fn each_step(outcomes: &[StepOutcome], mut then: impl FnMut(&mut World, usize)) {
     let mut world = World::new();
-    world.healthy_life();
-    let (_, steps) = world.life(0, &[]);
+    world.run_healthy_instance();
+    let (_, steps) = world.run_instance(0, &[]);
     assert!(steps > 30, "{steps}");
     for step in 0..steps {
         let mut world = World::new();
-        world.healthy_life();
-        world.life(step, outcomes);
+        world.run_healthy_instance();
+        world.run_instance(step, outcomes);
         then(&mut world, step);
     }
 }
 
 #[test]
-fn a_stop_at_any_step_loses_nothing() {
+fn crash_at_any_step_loses_nothing() {
     for outcome in [StepOutcome::Stop, StepOutcome::StopAfter] {
         each_step(&[outcome], |world, _| {
-            world.healthy_life();
-            world.healthy_life();
+            world.run_healthy_instance();
+            world.run_healthy_instance();
         });
     }
 }
 
 #[test]
-fn a_stop_of_one_after_the_other_loses_nothing() {
+fn repeated_crashes_lose_nothing() {
     each_step(&[StepOutcome::StopAfter], |world, _| {
         for step in (0..40).step_by(3) {
-            world.life(step, &[StepOutcome::StopAfter]);
+            world.run_instance(step, &[StepOutcome::StopAfter]);
         }
-        world.healthy_life();
+        world.run_healthy_instance();
     });
 }
 
@@ -231,39 +231,39 @@ fn an_error_at_any_step_loses_nothing() {
     for outcome in outcomes {
         for width in [1, 2, 5] {
             each_step(&vec![outcome; width], |world, _| {
-                world.healthy_life();
-                world.healthy_life();
+                world.run_healthy_instance();
+                world.run_healthy_instance();
             });
         }
     }
 }
 
 /// The file server executes a delayed operation after a later owner has written.
-fn executed_late() {
+fn delay_each_step() {
     let late = StepOutcome::Late(StepFault::Io);
     // The owner either continues after the error, or crashes.
     for outcomes in [&[late][..], &[late, StepOutcome::Stop]] {
         each_step(outcomes, |world, _| {
-            world.healthy_life();
+            world.run_healthy_instance();
             while !world.volume.late().is_empty() {
                 // The operation fails harmlessly if its source is gone.
                 drop(world.volume.run_late(0));
             }
-            world.healthy_life();
-            world.healthy_life();
+            world.run_healthy_instance();
+            world.run_healthy_instance();
         });
     }
 }
 
 #[test]
-fn a_step_that_a_server_executes_late_loses_nothing() {
-    executed_late();
+fn delayed_rename_or_unlink_loses_nothing() {
+    delay_each_step();
 }
 
 #[test]
-fn a_removal_that_is_not_announced_is_found() {
+fn removal_without_an_intent_is_detected() {
     plant(Some(Fault::RemovalNotAnnounced));
-    let found = std::panic::catch_unwind(executed_late);
+    let found = std::panic::catch_unwind(delay_each_step);
     plant(None);
     found.expect_err("nothing was lost");
 }
@@ -272,13 +272,13 @@ fn a_removal_that_is_not_announced_is_found() {
 fn a_power_cut_at_any_step_loses_nothing() {
     each_step(&[StepOutcome::StopAfter], |world, step| {
         if step.is_multiple_of(2) {
-            world.life(step / 2, &[StepOutcome::Stop]);
+            world.run_instance(step / 2, &[StepOutcome::Stop]);
         }
         for seed in 0..12 {
             world.volume.power_cut(seed);
-            world.life(step, &[StepOutcome::StopAfter]);
+            world.run_instance(step, &[StepOutcome::StopAfter]);
         }
         world.volume.power_cut(12);
-        world.healthy_life();
+        world.run_healthy_instance();
     });
 }

@@ -27,16 +27,16 @@ struct Bounds {
 #[derive(Debug, Clone, Copy)]
 struct Rule {
     /// An intent is written before any unlink.
-    announces: bool,
+    writes_intent: bool,
     /// A new owner lists the area again if its second sweep removed a ticket.
-    looks_again: bool,
+    lists_after_sweep: bool,
     /// A condemnation is recorded on the volume, so that it is permanent.
     records: bool,
 }
 
-const WHOLE: Rule = Rule {
-    announces: true,
-    looks_again: true,
+const FULL_RULE: Rule = Rule {
+    writes_intent: true,
+    lists_after_sweep: true,
     records: true,
 };
 
@@ -64,7 +64,7 @@ enum Kind {
 enum Step {
     Ticket,
     Check,
-    Refuse,
+    DiscardFenced,
     Rename,
     CheckAgain,
     Undo,
@@ -72,15 +72,15 @@ enum Step {
 
 /// An owner's next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum At {
+enum Phase {
     Claim,
     Ticket,
     List,
     Sweep { again: bool },
-    GiveWay,
+    AbandonTakeover,
     RenameCurrent,
     ListAgain,
-    LookAgain,
+    ListAfterSweep,
     Open,
     Put(Kind, Step),
     Unlink,
@@ -98,12 +98,12 @@ enum Late {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Owner {
-    at: At,
+    at: Phase,
     serials: usize,
     tickets_seen: u64,
     /// Names that it knows to be condemned, and those that it has yet to condemn.
     condemned: u8,
-    doubtful: u8,
+    to_condemn: u8,
     /// The name that it uses, and what it knows of the target.
     name: usize,
     known: u8,
@@ -136,14 +136,14 @@ impl Model {
     fn new(bounds: &Bounds) -> Self {
         let owner = |index| Owner {
             at: if index < bounds.owners {
-                At::Claim
+                Phase::Claim
             } else {
-                At::Done
+                Phase::Done
             },
             serials: 0,
             tickets_seen: 0,
             condemned: 0,
-            doubtful: 0,
+            to_condemn: 0,
             name: 0,
             known: 0,
             deletes_left: bounds.deletes,
@@ -175,13 +175,13 @@ impl Model {
     fn choices(&self) -> Vec<Choice> {
         let mut choices = Vec::new();
         for (index, owner) in self.owners.iter().enumerate() {
-            if owner.at == At::Done {
+            if owner.at == Phase::Done {
                 continue;
             }
             choices.push(Choice::Go(index));
             let may_be_late = matches!(
                 owner.at,
-                At::Put(_, Step::Rename) | At::Unlink | At::DropIntent
+                Phase::Put(_, Step::Rename) | Phase::Unlink | Phase::DropIntent
             );
             if may_be_late && self.late_left > 0 {
                 choices.push(Choice::Late(index));
@@ -219,14 +219,14 @@ impl Model {
     fn late(&mut self, bounds: &Bounds, index: usize) {
         let mut owner = self.owners[index];
         let (late, at) = match owner.at {
-            At::Put(kind, _) => {
+            Phase::Put(kind, _) => {
                 let late = Late::Rename(ticket_of(index, &owner), kind, put_name(&owner, kind));
-                (late, At::Put(kind, Step::Undo))
+                (late, Phase::Put(kind, Step::Undo))
             }
-            At::Unlink => (Late::Unlink(owner.name), doubt(bounds, &mut owner)),
+            Phase::Unlink => (Late::Unlink(owner.name), mark_uncertain(bounds, &mut owner)),
             _ => {
                 let late = Late::DropIntent(index, owner.name);
-                (late, doubt(bounds, &mut owner))
+                (late, mark_uncertain(bounds, &mut owner))
             }
         };
         self.waiting[usize::from(self.waiting[0].is_some())] = Some(late);
@@ -262,93 +262,93 @@ impl Model {
         true
     }
 
-    fn go(&mut self, bounds: &Bounds, index: usize, owner: &mut Owner) -> At {
+    fn go(&mut self, bounds: &Bounds, index: usize, owner: &mut Owner) -> Phase {
         match owner.at {
-            At::Claim => {
+            Phase::Claim => {
                 self.claims |= 1 << index;
-                At::Ticket
+                Phase::Ticket
             }
-            At::Ticket => {
+            Phase::Ticket => {
                 self.make_ticket(index, owner, 0);
-                At::List
+                Phase::List
             }
-            At::List | At::ListAgain => {
+            Phase::List | Phase::ListAgain => {
                 let lower = (1_u64 << ((index + 1) * SERIALS)) - 1;
                 let own = 1 << ticket_of(index, owner);
                 owner.tickets_seen = self.tickets & lower & !own;
-                if owner.at == At::ListAgain {
-                    self.look(bounds, owner);
-                    return Self::swept(bounds, owner, true, false);
+                if owner.at == Phase::ListAgain {
+                    self.load_condemned(bounds, owner);
+                    return Self::after_sweep(bounds, owner, true, false);
                 }
                 if self.claims >> (index + 1) != 0 {
-                    return At::GiveWay;
+                    return Phase::AbandonTakeover;
                 }
-                Self::swept(bounds, owner, false, false)
+                Self::after_sweep(bounds, owner, false, false)
             }
-            At::Sweep { again } => {
+            Phase::Sweep { again } => {
                 self.take_ticket(owner.tickets_seen.trailing_zeros() as usize);
                 owner.tickets_seen &= owner.tickets_seen - 1;
-                Self::swept(bounds, owner, again, true)
+                Self::after_sweep(bounds, owner, again, true)
             }
-            At::GiveWay => {
+            Phase::AbandonTakeover => {
                 self.take_ticket(ticket_of(index, owner));
-                At::Done
+                Phase::Done
             }
-            At::RenameCurrent => {
+            Phase::RenameCurrent => {
                 if !self.take_ticket(ticket_of(index, owner)) {
-                    return At::Done;
+                    return Phase::Done;
                 }
                 self.current = Some(index);
-                At::ListAgain
+                Phase::ListAgain
             }
-            At::LookAgain => {
-                self.look(bounds, owner);
+            Phase::ListAfterSweep => {
+                self.load_condemned(bounds, owner);
                 begin(owner)
             }
-            At::Open => {
+            Phase::Open => {
                 owner.known = self.targets[owner.name].unwrap_or(0);
                 // A fenced owner may read stale content, because it cannot write.
                 let is_current = self.current == Some(index);
                 self.misread |= is_current && self.acknowledged & !owner.known != 0;
                 match self.targets[owner.name] {
                     Some(0) => removal(bounds),
-                    _ => At::Put(Kind::Write, Step::Ticket),
+                    _ => Phase::Put(Kind::Write, Step::Ticket),
                 }
             }
-            At::Put(kind, step) => self.put(bounds, index, owner, kind, step),
-            At::Unlink => {
+            Phase::Put(kind, step) => self.put(bounds, index, owner, kind, step),
+            Phase::Unlink => {
                 self.targets[owner.name] = None;
-                if bounds.rule.announces {
-                    At::DropIntent
+                if bounds.rule.writes_intent {
+                    Phase::DropIntent
                 } else {
-                    At::Put(Kind::Write, Step::Ticket)
+                    Phase::Put(Kind::Write, Step::Ticket)
                 }
             }
-            At::DropIntent => {
+            Phase::DropIntent => {
                 self.intents[index] &= !(1 << owner.name);
-                At::Put(Kind::Write, Step::Ticket)
+                Phase::Put(Kind::Write, Step::Ticket)
             }
-            At::Done => At::Done,
+            Phase::Done => Phase::Done,
         }
     }
 
     /// Loads the condemnation records and intents from a listing.
-    fn look(&self, bounds: &Bounds, owner: &mut Owner) {
+    fn load_condemned(&self, bounds: &Bounds, owner: &mut Owner) {
         owner.condemned = self.records;
         let announced = self.intents.iter().fold(0, |all, names| all | names);
-        owner.doubtful = announced & !self.records;
+        owner.to_condemn = announced & !self.records;
         if !bounds.rule.records {
-            owner.condemned |= owner.doubtful;
-            owner.doubtful = 0;
+            owner.condemned |= owner.to_condemn;
+            owner.to_condemn = 0;
         }
     }
 
-    fn swept(bounds: &Bounds, owner: &mut Owner, again: bool, some: bool) -> At {
+    fn after_sweep(bounds: &Bounds, owner: &mut Owner, again: bool, removed_any: bool) -> Phase {
         match (owner.tickets_seen, again) {
-            (0, false) => At::RenameCurrent,
-            (0, true) if some && bounds.rule.looks_again => At::LookAgain,
+            (0, false) => Phase::RenameCurrent,
+            (0, true) if removed_any && bounds.rule.lists_after_sweep => Phase::ListAfterSweep,
             (0, true) => begin(owner),
-            _ => At::Sweep { again },
+            _ => Phase::Sweep { again },
         }
     }
 
@@ -359,7 +359,7 @@ impl Model {
         owner: &mut Owner,
         kind: Kind,
         step: Step,
-    ) -> At {
+    ) -> Phase {
         let is_current = self.current == Some(index);
         match step {
             Step::Ticket => {
@@ -368,59 +368,65 @@ impl Model {
                     self.acknowledged = 0;
                 }
                 let content = match kind {
-                    Kind::Write => owner.known | written(index, owner),
+                    Kind::Write => owner.known | next_write_bit(index, owner),
                     _ => 0,
                 };
                 self.make_ticket(index, owner, content);
-                At::Put(kind, Step::Check)
+                Phase::Put(kind, Step::Check)
             }
-            Step::Check if is_current => At::Put(kind, Step::Rename),
-            Step::Check => At::Put(kind, Step::Refuse),
-            Step::Refuse => {
+            Step::Check if is_current => Phase::Put(kind, Step::Rename),
+            Step::Check => Phase::Put(kind, Step::DiscardFenced),
+            Step::DiscardFenced => {
                 self.take_ticket(ticket_of(index, owner));
-                At::Done
+                Phase::Done
             }
             Step::Rename => {
                 let name = put_name(owner, kind);
                 if self.rename(ticket_of(index, owner), kind, name) {
-                    self.made(bounds, index, owner, kind)
+                    self.after_rename(bounds, index, owner, kind)
                 } else {
-                    At::Put(kind, Step::CheckAgain)
+                    Phase::Put(kind, Step::CheckAgain)
                 }
             }
-            Step::CheckAgain if is_current => At::Put(kind, Step::Undo),
-            Step::CheckAgain => At::Done,
+            Step::CheckAgain if is_current => Phase::Put(kind, Step::Undo),
+            Step::CheckAgain => Phase::Done,
             Step::Undo => {
                 let certainly_not = self.take_ticket(ticket_of(index, owner));
                 match kind {
-                    Kind::Record => At::Put(kind, Step::Ticket),
-                    Kind::Intent if certainly_not => At::Put(Kind::Write, Step::Ticket),
-                    Kind::Intent => doubt(bounds, owner),
-                    Kind::Write | Kind::Delete => At::Open,
+                    Kind::Record => Phase::Put(kind, Step::Ticket),
+                    Kind::Intent if certainly_not => Phase::Put(Kind::Write, Step::Ticket),
+                    Kind::Intent => mark_uncertain(bounds, owner),
+                    Kind::Write | Kind::Delete => Phase::Open,
                 }
             }
         }
     }
 
     /// The next step after a ticket was renamed successfully.
-    fn made(&mut self, bounds: &Bounds, index: usize, owner: &mut Owner, kind: Kind) -> At {
+    fn after_rename(
+        &mut self,
+        bounds: &Bounds,
+        index: usize,
+        owner: &mut Owner,
+        kind: Kind,
+    ) -> Phase {
         match kind {
-            Kind::Intent => At::Unlink,
+            Kind::Intent => Phase::Unlink,
             Kind::Record => {
                 let name = put_name(owner, kind);
-                owner.doubtful &= !(1 << name);
+                owner.to_condemn &= !(1 << name);
                 owner.condemned |= 1 << name;
                 begin(owner)
             }
             Kind::Write => {
-                self.acknowledged |= written(index, owner);
-                owner.known |= written(index, owner);
+                self.acknowledged |= next_write_bit(index, owner);
+                owner.known |= next_write_bit(index, owner);
                 owner.writes += 1;
                 if owner.deletes_left == 0 {
-                    return At::Done;
+                    return Phase::Done;
                 }
                 owner.deletes_left -= 1;
-                At::Put(Kind::Delete, Step::Ticket)
+                Phase::Put(Kind::Delete, Step::Ticket)
             }
             Kind::Delete => {
                 owner.known = 0;
@@ -435,30 +441,30 @@ fn ticket_of(index: usize, owner: &Owner) -> usize {
 }
 
 /// The bit of an owner's next write.
-fn written(index: usize, owner: &Owner) -> u8 {
+fn next_write_bit(index: usize, owner: &Owner) -> u8 {
     1 << (2 * index + usize::from(owner.writes))
 }
 
 /// The target name that a ticket of this kind refers to.
 fn put_name(owner: &Owner, kind: Kind) -> usize {
     match kind {
-        Kind::Record => lowest(owner.doubtful),
+        Kind::Record => lowest(owner.to_condemn),
         _ => owner.name,
     }
 }
 
-fn removal(bounds: &Bounds) -> At {
-    if bounds.rule.announces {
-        At::Put(Kind::Intent, Step::Ticket)
+fn removal(bounds: &Bounds) -> Phase {
+    if bounds.rule.writes_intent {
+        Phase::Put(Kind::Intent, Step::Ticket)
     } else {
-        At::Unlink
+        Phase::Unlink
     }
 }
 
 /// A removal has an unknown outcome, so its name is condemned before another is used.
-fn doubt(bounds: &Bounds, owner: &mut Owner) -> At {
+fn mark_uncertain(bounds: &Bounds, owner: &mut Owner) -> Phase {
     if bounds.rule.records {
-        owner.doubtful |= 1 << owner.name;
+        owner.to_condemn |= 1 << owner.name;
     } else {
         owner.condemned |= 1 << owner.name;
     }
@@ -466,12 +472,12 @@ fn doubt(bounds: &Bounds, owner: &mut Owner) -> At {
 }
 
 /// Records pending condemnations, and then opens the first name that is not condemned.
-fn begin(owner: &mut Owner) -> At {
-    if owner.doubtful != 0 {
-        return At::Put(Kind::Record, Step::Ticket);
+fn begin(owner: &mut Owner) -> Phase {
+    if owner.to_condemn != 0 {
+        return Phase::Put(Kind::Record, Step::Ticket);
     }
     owner.name = lowest(!owner.condemned);
-    At::Open
+    Phase::Open
 }
 
 /// Searches every schedule. Returns the number of states, or the first that loses a write.
@@ -499,7 +505,7 @@ fn bounds(owners: usize, deletes: u8, late: u8) -> Bounds {
         owners,
         deletes,
         late,
-        rule: WHOLE,
+        rule: FULL_RULE,
     }
 }
 
@@ -516,7 +522,7 @@ fn removals_lose_nothing() {
 }
 
 #[test]
-fn removals_that_are_executed_late_lose_nothing() {
+fn delayed_removals_lose_nothing() {
     loses_nothing(bounds(2, 0, 2));
     loses_nothing(bounds(2, 1, 1));
 }
@@ -525,16 +531,16 @@ fn removals_that_are_executed_late_lose_nothing() {
 fn every_part_of_the_rule_is_needed() {
     let without = [
         Rule {
-            announces: false,
-            ..WHOLE
+            writes_intent: false,
+            ..FULL_RULE
         },
         Rule {
-            looks_again: false,
-            ..WHOLE
+            lists_after_sweep: false,
+            ..FULL_RULE
         },
         Rule {
             records: false,
-            ..WHOLE
+            ..FULL_RULE
         },
     ];
     for rule in without {

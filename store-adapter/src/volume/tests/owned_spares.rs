@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{counter, on_each_volume, path};
 use crate::ids::{BrokerId, OwnerEpoch};
-use crate::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
+use crate::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 use crate::volume::{MemoryVolume, Volume, block_on};
 
 const AREA: Area = Area::GroupSlot(0);
@@ -14,7 +14,7 @@ const TARGET: &str = "state/a";
 
 async fn take_over(volume: &Arc<dyn Volume>, instance: u64) -> Claim {
     volume.create_dir_all(&path("state")).await.unwrap();
-    let owner = PresentOwner {
+    let owner = CurrentOwner {
         epoch: OwnerEpoch::single(instance),
         broker: BrokerId(0),
         instance,
@@ -66,7 +66,7 @@ fn a_takeover_removes_spares_and_fences_their_owner() {
 }
 
 #[test]
-fn spares_are_limited_and_go_with_their_target() {
+fn spares_are_limited_and_removed_with_their_target() {
     let volume: Arc<dyn Volume> = Arc::new(MemoryVolume::new());
     block_on(async {
         let claim = take_over(&volume, 1).await;

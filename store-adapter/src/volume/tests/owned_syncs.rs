@@ -14,7 +14,7 @@ use crate::fault::{Fault, plant};
 use crate::ids::{BrokerId, OwnerEpoch};
 use crate::runtime::BoxFuture;
 use crate::volume::memory::{Step, StepFault, StepHook, StepOp, StepOutcome};
-use crate::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
+use crate::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 use crate::volume::{MemoryVolume, Volume, VolumePath, block_on};
 
 const AREA: Area = Area::GroupSlot(3);
@@ -25,38 +25,38 @@ fn dir() -> VolumePath {
 
 /// Blocks every sync of the directory until the test releases it.
 #[derive(Debug, Clone, Default)]
-struct Hold(Arc<Mutex<Held>>);
+struct SyncGate(Arc<Mutex<GateState>>);
 
 #[derive(Debug, Default)]
-struct Held {
+struct GateState {
     begun: usize,
     /// The outcomes of the released syncs, in order.
-    ends: Vec<StepOutcome>,
+    outcomes: Vec<StepOutcome>,
 }
 
-impl Hold {
+impl SyncGate {
     fn begun(&self) -> usize {
         self.0.lock().begun
     }
 
     fn end(&self, outcome: StepOutcome) {
-        self.0.lock().ends.push(outcome);
+        self.0.lock().outcomes.push(outcome);
     }
 }
 
-impl StepHook for Hold {
+impl StepHook for SyncGate {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         if step.op != StepOp::SyncDir || step.path != dir() {
             return Box::pin(std::future::ready(StepOutcome::Proceed));
         }
         let number = {
-            let mut held = self.0.lock();
-            held.begun += 1;
-            held.begun - 1
+            let mut state = self.0.lock();
+            state.begun += 1;
+            state.begun - 1
         };
-        let held = self.0.clone();
+        let state = self.0.clone();
         Box::pin(std::future::poll_fn(move |_| {
-            match held.lock().ends.get(number) {
+            match state.lock().outcomes.get(number) {
                 Some(outcome) => Poll::Ready(*outcome),
                 None => Poll::Pending,
             }
@@ -67,24 +67,24 @@ impl StepHook for Hold {
 type Replace = Pin<Box<dyn Future<Output = Result<(), OwnedError>>>>;
 
 /// A replace's future while it is in flight, and then its result.
-type UnderWay = (Option<Replace>, Option<Result<(), OwnedError>>);
+type InFlight = (Option<Replace>, Option<Result<(), OwnedError>>);
 
 /// An owner with concurrent replaces.
 struct World {
     volume: MemoryVolume,
-    hold: Hold,
+    gate: SyncGate,
     claim: Arc<Claim>,
-    replaces: Vec<UnderWay>,
+    replaces: Vec<InFlight>,
 }
 
 impl World {
     fn new() -> Self {
         let volume = MemoryVolume::new();
         block_on(volume.create_dir_all(&dir())).unwrap();
-        let hold = Hold::default();
-        let mount = Arc::new(volume.mount(Arc::new(hold.clone()), None));
+        let gate = SyncGate::default();
+        let mount = Arc::new(volume.mount(Arc::new(gate.clone()), None));
         let files = OwnedFiles::new(mount, counter(0));
-        let owner = PresentOwner {
+        let owner = CurrentOwner {
             epoch: OwnerEpoch {
                 assignment: 1,
                 instance: 1,
@@ -95,7 +95,7 @@ impl World {
         let claim = Arc::new(block_on(files.take_over(AREA, owner)).unwrap());
         Self {
             volume,
-            hold,
+            gate,
             claim,
             replaces: Vec::new(),
         }
@@ -113,78 +113,79 @@ impl World {
             let replace: Replace =
                 Box::pin(async move { claim.put(&target, Bytes::from_static(b"{}")).await });
             self.replaces.push((Some(replace), None));
-            self.go_on();
+            self.poll_all();
         }
     }
 
     /// Polls all replaces until none makes progress.
-    fn go_on(&mut self) {
+    fn poll_all(&mut self) {
         let mut context = Context::from_waker(Waker::noop());
         // The leader role may pass to an earlier replace, so one pass is not enough.
         for _ in 0..=self.replaces.len() {
-            for (replace, answer) in &mut self.replaces {
+            for (replace, result) in &mut self.replaces {
                 if let Some(future) = replace
                     && let Poll::Ready(outcome) = future.as_mut().poll(&mut context)
                 {
                     *replace = None;
-                    *answer = Some(outcome);
+                    *result = Some(outcome);
                 }
             }
         }
     }
 
     fn end_sync(&mut self, outcome: StepOutcome) {
-        self.hold.end(outcome);
-        self.go_on();
+        self.gate.end(outcome);
+        self.poll_all();
     }
 
-    fn answered(&self) -> Vec<usize> {
-        let answers = self.replaces.iter().enumerate();
-        let answers = answers.filter(|(_, (_, answer))| answer.is_some());
-        answers.map(|(number, _)| number).collect()
+    fn completed(&self) -> Vec<usize> {
+        let results = self.replaces.iter().enumerate();
+        let results = results.filter(|(_, (_, result))| result.is_some());
+        results.map(|(number, _)| number).collect()
     }
 
     /// Whether every acknowledged replace survives a power cut.
     fn nothing_is_lost(&self) -> bool {
-        let answers = self.replaces.iter().enumerate();
-        let well: Vec<usize> = answers
-            .filter(|(_, (_, answer))| *answer == Some(Ok(())))
+        let results = self.replaces.iter().enumerate();
+        let succeeded: Vec<usize> = results
+            .filter(|(_, (_, result))| *result == Some(Ok(())))
             .map(|(number, _)| number)
             .collect();
         // A seed with which the power cut loses all unsynced changes.
         let seed = (0..100).find(|seed| fastrand::Rng::with_seed(*seed).u8(0..4) == 0);
         self.volume.power_cut(seed.unwrap());
-        well.into_iter()
+        succeeded
+            .into_iter()
             .all(|number| block_on(self.volume.open(&Self::target(number))).is_ok())
     }
 }
 
 #[test]
-fn replaces_side_by_side_share_syncs() {
+fn concurrent_replaces_share_directory_syncs() {
     let mut world = World::new();
     world.begin(5);
     // The other four arrived during the first sync.
-    assert_eq!((world.hold.begun(), world.answered().len()), (1, 0));
+    assert_eq!((world.gate.begun(), world.completed().len()), (1, 0));
     world.end_sync(StepOutcome::Proceed);
-    assert_eq!((world.hold.begun(), world.answered()), (2, vec![0]));
+    assert_eq!((world.gate.begun(), world.completed()), (2, vec![0]));
     // This one arrives after the second sync began, so it needs a third.
     world.begin(1);
     world.end_sync(StepOutcome::Proceed);
     assert_eq!(
-        (world.hold.begun(), world.answered()),
+        (world.gate.begun(), world.completed()),
         (3, vec![0, 1, 2, 3, 4])
     );
     world.end_sync(StepOutcome::Proceed);
-    assert_eq!((world.hold.begun(), world.answered().len()), (3, 6));
+    assert_eq!((world.gate.begun(), world.completed().len()), (3, 6));
     // No sync is in flight, so the next caller starts one.
     world.begin(1);
     world.end_sync(StepOutcome::Proceed);
-    assert_eq!((world.hold.begun(), world.answered().len()), (4, 7));
+    assert_eq!((world.gate.begun(), world.completed().len()), (4, 7));
     assert!(world.nothing_is_lost());
 }
 
 #[test]
-fn at_no_moment_does_a_power_cut_lose_what_was_answered() {
+fn power_cut_never_loses_an_acknowledged_replace() {
     for ended in 0..4 {
         let mut world = World::new();
         world.begin(3);
@@ -197,7 +198,7 @@ fn at_no_moment_does_a_power_cut_lose_what_was_answered() {
 }
 
 #[test]
-fn who_does_not_wait_for_the_shared_sync_is_found() {
+fn not_awaiting_the_shared_sync_is_detected() {
     plant(Some(Fault::SyncNotAwaited));
     let mut world = World::new();
     world.begin(3);
@@ -206,35 +207,35 @@ fn who_does_not_wait_for_the_shared_sync_is_found() {
 }
 
 #[test]
-fn a_sync_that_fails_is_everybodys_who_waited_for_it() {
+fn failed_sync_fails_all_of_its_waiters() {
     let mut world = World::new();
     world.begin(3);
     world.end_sync(StepOutcome::Proceed);
     world.begin(1);
     world.end_sync(StepOutcome::Fail(StepFault::Io));
     let is_uncertain = |number: usize| {
-        let answer = &world.replaces[number].1;
-        matches!(answer, Some(Err(OwnedError::MaybeApplied(_))))
+        let result = &world.replaces[number].1;
+        matches!(result, Some(Err(OwnedError::MaybeApplied(_))))
     };
-    assert_eq!(world.answered(), [0, 1, 2]);
+    assert_eq!(world.completed(), [0, 1, 2]);
     assert!(is_uncertain(1) && is_uncertain(2));
     world.end_sync(StepOutcome::Proceed);
     assert_eq!(world.replaces[3].1, Some(Ok(())));
 }
 
 #[test]
-fn who_is_gone_gives_its_turn_on() {
-    for gone in [&[0][..], &[1], &[0, 1], &[1, 2]] {
+fn canceled_caller_passes_the_sync_to_the_next_waiter() {
+    for canceled in [&[0][..], &[1], &[0, 1], &[1, 2]] {
         let mut world = World::new();
         world.begin(4);
-        for number in gone {
+        for number in canceled {
             world.replaces[*number].0 = None;
         }
-        world.go_on();
+        world.poll_all();
         for _ in 0..4 {
             world.end_sync(StepOutcome::Proceed);
         }
-        let left: Vec<usize> = (0..4).filter(|number| !gone.contains(number)).collect();
-        assert_eq!(world.answered(), left, "without {gone:?}");
+        let left: Vec<usize> = (0..4).filter(|number| !canceled.contains(number)).collect();
+        assert_eq!(world.completed(), left, "without {canceled:?}");
     }
 }

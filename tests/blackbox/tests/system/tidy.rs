@@ -233,7 +233,7 @@ fn things_appear_only_where_they_may() {
             &["HashMap", "HashSet"],
             &[
                 "gateway/src/net/server.rs",
-                "gateway/src/partition/compaction/survivors.rs",
+                "gateway/src/partition/compaction/filter.rs",
             ],
         ),
         (

@@ -16,7 +16,7 @@ use clap::Parser as _;
 use super::Args;
 use super::MIB_BYTES;
 use super::cluster::Load;
-use super::driver::Shape;
+use super::driver::Workload;
 use super::table::Table;
 use crate::cluster::Cluster;
 use crate::flights::wall::pause;
@@ -35,8 +35,8 @@ pub(super) fn measure(args: &Args, only: Option<&str>, no_broker: bool) -> Resul
         }
         let (server, runs) = (Server::start(product)?, args.runs.max(1));
         let runtime = tokio::runtime::Runtime::new()?;
-        for (what, values) in runtime.block_on(ratios::measure(&server, runs))? {
-            table.add(&format!("{name}: {what}"), values)?;
+        for (label, values) in runtime.block_on(ratios::measure(&server, runs))? {
+            table.add(&format!("{name}: {label}"), values)?;
         }
         if !no_broker {
             let mut brokers = Brokers {
@@ -46,7 +46,7 @@ pub(super) fn measure(args: &Args, only: Option<&str>, no_broker: bool) -> Resul
                 runs,
                 table: &mut table,
             };
-            brokers.lone()?;
+            brokers.single_broker()?;
             brokers.takeover(100)?;
             brokers.takeover(1000)?;
         }
@@ -80,7 +80,7 @@ impl Brokers<'_> {
         })
     }
 
-    fn lone(&mut self) -> Result<()> {
+    fn single_broker(&mut self) -> Result<()> {
         let (name, runs) = (self.name, self.runs);
         let mut broker = Gateway::start(&self.dir.join(name), &self.options("lone")?)?;
         let address = broker.address();
@@ -93,9 +93,9 @@ impl Brokers<'_> {
                 "transact --ids {ids} --connections {ids} --transaction-records {records} \
                  --seconds 3 --warmup-seconds 1"
             );
-            let what = format!("{name}: transactions per second, {ids} x {records}");
+            let label = format!("{name}: transactions per second, {ids} x {records}");
             self.table
-                .measure(&what, runs, || Ok(load(&words)?.requests_per_second()))?;
+                .measure(&label, runs, || Ok(load(&words)?.requests_per_second()))?;
         }
         let (before, bytes) = (broker.counter(REQUESTS)?, 10 * DATA_BYTES);
         let produce = "produce --topic large --connections 4 --batches-per-request 16";
@@ -107,7 +107,7 @@ impl Brokers<'_> {
         let idle = broker.counter(REQUESTS)?;
         pause(Duration::from_mins(1));
         let per_gb = |requests: u64| requests as f64 * 1e9 / bytes as f64;
-        for (what, value) in [
+        for (label, value) in [
             ("produce 2.5 GiB, MB/s", produced.mb_per_second),
             ("fetch it, MB/s", fetched.mb_per_second),
             ("peak memory, MiB", peak),
@@ -118,7 +118,7 @@ impl Brokers<'_> {
                 (broker.counter(REQUESTS)? - idle) as f64 * 60.0,
             ),
         ] {
-            self.table.add(&format!("{name}: {what}"), vec![value])?;
+            self.table.add(&format!("{name}: {label}"), vec![value])?;
         }
         Ok(())
     }
@@ -130,16 +130,16 @@ impl Brokers<'_> {
         let mut cluster = Cluster::start(&self.dir.join(store), |_| options.clone())?;
         let mut load = Load::start(cluster.bootstrap(), self.dir)?;
         load.create("wide", partitions)?;
-        let shape = Shape {
+        let shape = Workload {
             partitions: partitions.into(),
-            ..Shape::new(16, 10)
+            ..Workload::new(16, 10)
         };
         load.run(shape, 10, || Ok(()))?;
-        let what = format!(
+        let label = format!(
             "{}: kill -9 with {partitions} partitions, longest transaction, ms",
             self.name
         );
-        self.table.measure(&what, self.runs, || {
+        self.table.measure(&label, self.runs, || {
             let outcome = load.run(shape, 8, || cluster.kill(cluster.controller()?))?;
             cluster.heal()?;
             cluster.await_balance().map(|()| outcome.max_ms)

@@ -11,10 +11,10 @@ use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 use super::{
-    AGAIN, Connection, Ledger, Membership, REBALANCE_MS, Share, UNKNOWN_MEMBER_ID, commit,
-    group_id, look, text, topic_name,
+    Connection, Ledger, MemberContext, Membership, REBALANCE_MS, RETRIABLE, UNKNOWN_MEMBER_ID,
+    commit, fetch_offset, group_id, text, topic_name,
 };
-use crate::sim::clients::PATIENCE;
+use crate::sim::clients::REQUEST_TIMEOUT;
 
 pub(crate) const GROUP: &str = "consumers";
 /// The settings of every broker.
@@ -30,7 +30,7 @@ const FENCED_MEMBER_EPOCH: i16 = 110;
 const UNRELEASED_INSTANCE_ID: i16 = 111;
 
 #[derive(Debug, Default)]
-pub(super) struct Belief {
+pub(super) struct MemberView {
     /// The member's partitions, each with the epoch at which it was assigned.
     owned: BTreeMap<i32, i32>,
     /// Another member was later assigned one of them.
@@ -39,122 +39,119 @@ pub(super) struct Belief {
 
 impl Ledger {
     /// Whether every partition is owned by exactly one member.
-    pub(crate) fn consumers_share(&self, partitions: u32) -> bool {
+    pub(crate) fn is_fully_assigned(&self, partitions: u32) -> bool {
         let inner = self.0.lock();
-        let all = inner
-            .beliefs
-            .values()
-            .flat_map(|it| it.owned.keys().copied());
+        let all = inner.views.values().flat_map(|it| it.owned.keys().copied());
         let mut all: Vec<_> = all.collect();
         all.sort_unstable();
         all.into_iter().eq((0..).take(partitions as usize))
     }
 
-    fn believes(&self, number: u32, epoch: i32, partitions: &[i32]) {
-        let beliefs = &mut self.0.lock().beliefs;
-        let mut own = beliefs
+    fn update_view(&self, number: u32, epoch: i32, partitions: &[i32]) {
+        let views = &mut self.0.lock().views;
+        let mut own = views
             .remove(&number)
             .filter(|_| epoch > 0)
             .unwrap_or_default();
         own.owned.retain(|it, _| partitions.contains(it));
         for partition in partitions {
             let since = *own.owned.entry(*partition).or_insert(epoch);
-            for other in beliefs.values_mut() {
+            for other in views.values_mut() {
                 if let Some(theirs) = other.owned.get(partition) {
                     own.is_replaced |= since < *theirs;
                     other.is_replaced |= *theirs <= since;
                 }
             }
         }
-        beliefs.insert(number, own);
+        views.insert(number, own);
     }
 
     fn is_replaced(&self, number: u32) -> bool {
         self.0
             .lock()
-            .beliefs
+            .views
             .get(&number)
             .is_some_and(|it| it.is_replaced)
     }
 }
 
 struct Consumer {
-    share: Share,
+    context: MemberContext,
     member: Membership,
     owned: Vec<i32>,
     /// The owned partitions whose committed offset it has fetched.
-    begun: Vec<i32>,
-    lives: u32,
+    positioned: Vec<i32>,
+    incarnation: u32,
     /// A response or the broker was lost, so the next request repeats everything.
-    is_unsure: bool,
+    needs_full_request: bool,
     /// A request that timed out may still arrive, and report that the member has no partitions.
     has_stray_request: bool,
 }
 
 /// Runs a member for ever: it joins, commits, exceeds its session timeout, leaves and rejoins.
 /// Member 0 is static.
-pub(crate) async fn member(share: Share) {
-    let client = share.client.clone();
+pub(crate) async fn member(context: MemberContext) {
+    let client = context.client.clone();
     let mut consumer = Consumer {
-        share,
+        context,
         member: Membership::default(),
         owned: Vec::new(),
-        begun: Vec::new(),
-        lives: 0,
-        is_unsure: true,
+        positioned: Vec::new(),
+        incarnation: 0,
+        needs_full_request: true,
         has_stray_request: false,
     };
-    consumer.begin_life();
+    consumer.new_incarnation();
     loop {
         let connection = client.connect().await;
-        while consumer.round(&connection).await.is_some() {
+        while consumer.poll(&connection).await.is_some() {
             client.pause(10, 60).await;
         }
-        consumer.is_unsure = true;
+        consumer.needs_full_request = true;
         client.pause(1, 20).await;
     }
 }
 
 impl Consumer {
     fn is_static(&self) -> bool {
-        self.share.number == 0
+        self.context.number == 0
     }
 
-    fn begin_life(&mut self) {
-        self.lives += 1;
-        self.member.id = text(&format!("{}-{}", self.share.number, self.lives));
+    fn new_incarnation(&mut self) {
+        self.incarnation += 1;
+        self.member.id = text(&format!("{}-{}", self.context.number, self.incarnation));
         self.has_stray_request = false;
-        self.take(0, Vec::new());
+        self.apply_assignment(0, Vec::new());
     }
 
-    fn take(&mut self, epoch: i32, partitions: Vec<i32>) {
-        let Share {
+    fn apply_assignment(&mut self, epoch: i32, partitions: Vec<i32>) {
+        let MemberContext {
             client,
             ledger,
             number,
             ..
-        } = &self.share;
+        } = &self.context;
         self.member.generation = epoch;
-        ledger.believes(*number, epoch, &partitions);
+        ledger.update_view(*number, epoch, &partitions);
         let mut owner = self.member.clone();
         if self.is_static() {
             // Its replacement continues at the same epoch.
             owner.id = text("static");
         }
         ledger.assigned(client, GROUP, &owner, &partitions);
-        self.begun.retain(|it| partitions.contains(it));
+        self.positioned.retain(|it| partitions.contains(it));
         self.owned = partitions;
     }
 
     /// Sends one heartbeat and perhaps commits or leaves; `None` when the client must reconnect.
-    async fn round(&mut self, connection: &Connection) -> Option<()> {
-        let Share {
+    async fn poll(&mut self, connection: &Connection) -> Option<()> {
+        let MemberContext {
             client,
             ledger,
-            on,
+            target,
             number,
             ..
-        } = self.share.clone();
+        } = self.context.clone();
         let response = self.heartbeat(connection, self.member.generation).await?;
         match response.error_code {
             0 => {
@@ -162,31 +159,31 @@ impl Consumer {
                     .assignment
                     .map(|it| it.topic_partitions.into_iter());
                 let given = topics.map(|it| it.flat_map(|it| it.partitions).collect());
-                self.take(
+                self.apply_assignment(
                     response.member_epoch,
                     given.unwrap_or_else(|| self.owned.clone()),
                 );
-                self.is_unsure = false;
+                self.needs_full_request = false;
             }
             UNRELEASED_INSTANCE_ID if self.is_static() => {}
-            UNKNOWN_MEMBER_ID | FENCED_INSTANCE_ID => self.begin_life(),
-            FENCED_MEMBER_EPOCH if self.has_stray_request => self.begin_life(),
-            code if AGAIN.contains(&code) => return None,
+            UNKNOWN_MEMBER_ID | FENCED_INSTANCE_ID => self.new_incarnation(),
+            FENCED_MEMBER_EPOCH if self.has_stray_request => self.new_incarnation(),
+            code if RETRIABLE.contains(&code) => return None,
             code => client
                 .history
                 .violation(&format!("ConsumerGroupHeartbeat got {code}")),
         }
-        let key = |partition: i32| (GROUP.to_owned(), on.name.clone(), partition);
+        let key = |partition: i32| (GROUP.to_owned(), target.name.clone(), partition);
         for partition in self.owned.clone() {
-            if !self.begun.contains(&partition) {
-                let looked = look(&client, &ledger, connection, &key(partition)).await?;
-                let by = (connection.server, self.member.generation);
-                ledger.begins(&client, &key(partition), by, &looked);
-                self.begun.push(partition);
+            if !self.positioned.contains(&partition) {
+                let fetched = fetch_offset(&client, &ledger, connection, &key(partition)).await?;
+                let generation = (connection.server, self.member.generation);
+                ledger.record_start(&client, &key(partition), generation, &fetched);
+                self.positioned.push(partition);
             }
         }
-        let is_stormy = !client.net.is_calm();
-        if is_stormy && client.world.chance(3) {
+        let has_faults = !client.net.faults_stopped();
+        if has_faults && client.world.chance(3) {
             // May exceed the session timeout.
             client.pause(300, 900).await;
         }
@@ -199,12 +196,12 @@ impl Consumer {
                     .violation(&format!("{key:?}: two members own partitions"));
             }
         }
-        if is_stormy && client.world.chance(3) {
-            self.take(0, Vec::new());
+        if has_faults && client.world.chance(3) {
+            self.apply_assignment(0, Vec::new());
             let left = self
                 .heartbeat(connection, if self.is_static() { -2 } else { -1 })
                 .await;
-            self.begin_life();
+            self.new_incarnation();
             left?;
         }
         Some(())
@@ -215,8 +212,8 @@ impl Consumer {
         connection: &Connection,
         epoch: i32,
     ) -> Option<ConsumerGroupHeartbeatResponse> {
-        let Share { client, on, .. } = &self.share;
-        let owned = TopicPartitions::default().with_topic_id(on.id);
+        let MemberContext { client, target, .. } = &self.context;
+        let owned = TopicPartitions::default().with_topic_id(target.id);
         let owned = (epoch > 0).then(|| owned.with_partitions(self.owned.clone()));
         let mut request = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(group_id(GROUP))
@@ -224,16 +221,16 @@ impl Consumer {
             .with_instance_id(self.is_static().then(|| text("static")))
             .with_member_epoch(epoch)
             .with_topic_partitions(Some(owned.into_iter().collect()));
-        if self.is_unsure || epoch == 0 {
+        if self.needs_full_request || epoch == 0 {
             request.rebalance_timeout_ms = REBALANCE_MS;
-            request.subscribed_topic_names = Some(vec![topic_name(&on.name)]);
+            request.subscribed_topic_names = Some(vec![topic_name(&target.name)]);
         }
         let request = ApiRequest::ConsumerGroupHeartbeat(Box::new(request));
         let sent = client.env.clock.monotonic();
         let Some(ApiResponse::ConsumerGroupHeartbeat(it)) =
-            client.ask(connection, request, 1).await
+            client.call(connection, request, 1).await
         else {
-            self.has_stray_request |= client.env.clock.monotonic() >= sent + PATIENCE;
+            self.has_stray_request |= client.env.clock.monotonic() >= sent + REQUEST_TIMEOUT;
             return None;
         };
         let (id, code, next) = (&self.member.id, it.error_code, it.member_epoch);

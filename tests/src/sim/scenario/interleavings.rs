@@ -5,20 +5,22 @@
 use gateway::partition::CompactionRules;
 use store_adapter::volume::memory::StepOp::{List, Read, Remove, Rename, SyncData};
 
-use super::super::disk::Trap::{KillBefore, KillBehind, Pause};
-use super::super::disk::{DiskRates, Spot};
+use super::super::disk::Trap::{KillAfter, KillBefore, Pause};
+use super::super::disk::{DiskRates, StepPattern};
 use super::super::net::NetRates;
 use super::super::plan::Plan;
-use super::super::script::Move::{self, Arm, Deafen, Drain, Heal, PowerCut, Resume, Sprung, Work};
+use super::super::script::Move::{
+    self, Arm, AwaitTrap, Drain, FailAssignmentReads, Heal, PowerCut, Resume, Work,
+};
 use super::super::script::Script;
-use super::super::script::Who::{Any, Controller, Follower, Other, Same};
+use super::super::script::Selector::{Any, Controller, Follower, Other, Same};
 use super::{TRIO_SEEDS, play};
 
 /// Long enough for a session to time out and its areas to be taken over.
 const TAKEOVER: Move = Work(1_500);
 
 /// Plays the moves under a light load and without random faults. Returns the event log.
-fn hold_with(moves: &[Move], change: impl Fn(&mut Plan, &mut Script)) -> String {
+fn run_script_with(moves: &[Move], change: impl Fn(&mut Plan, &mut Script)) -> String {
     let mut script = Script {
         moves: moves.to_vec(),
         is_exact: true,
@@ -45,7 +47,7 @@ fn hold_with(moves: &[Move], change: impl Fn(&mut Plan, &mut Script)) -> String 
         stale: false,
         kill_starts: 0,
         compaction: None,
-        ..Plan::of(TRIO_SEEDS.start)
+        ..Plan::for_seed(TRIO_SEEDS.start)
     };
     change(&mut plan, &mut script);
     plan.trio = Some(script);
@@ -54,18 +56,18 @@ fn hold_with(moves: &[Move], change: impl Fn(&mut Plan, &mut Script)) -> String 
     report.log.join("\n")
 }
 
-fn hold(moves: &[Move]) -> String {
-    hold_with(moves, |_, _| {})
+fn run_script(moves: &[Move]) -> String {
+    run_script_with(moves, |_, _| {})
 }
 
 #[test]
-fn a_leader_that_pauses_around_its_sync_leaves_one_copy() {
+fn leader_paused_around_fsync_writes_no_duplicate() {
     // After the sync, a leader checks its claim.
-    for spot in [
-        Spot::at(SyncData, "/journal/"),
-        Spot::at(Read, "owners/shard-"),
+    for pattern in [
+        StepPattern::at(SyncData, "/journal/"),
+        StepPattern::at(Read, "owners/shard-"),
     ] {
-        let log = hold(&[Arm(Any, spot.after(5), Pause), Sprung, TAKEOVER, Heal]);
+        let log = run_script(&[Arm(Any, pattern.after(5), Pause), AwaitTrap, TAKEOVER, Heal]);
         assert!(log.split_once("pause").unwrap().1.contains("seals.json"));
     }
 }
@@ -74,42 +76,46 @@ fn a_leader_that_pauses_around_its_sync_leaves_one_copy() {
 fn a_broker_that_misses_the_middle_assignment_reloads() {
     let away = [
         Work(300),
-        Deafen(Follower, true),
+        FailAssignmentReads(Follower, true),
         Move::Pause(Same),
         TAKEOVER,
         Resume,
     ];
     // The only broker left to take the areas is their original owner.
     let back = [Work(500), Drain(Follower), Work(500), Heal];
-    let rejoin = [Work(7_000), Deafen(Same, false)];
-    let log = hold_with(&[&away[..], &rejoin, &back].concat(), |plan, _| {
+    let rejoin = [Work(7_000), FailAssignmentReads(Same, false)];
+    let log = run_script_with(&[&away[..], &rejoin, &back].concat(), |plan, _| {
         plan.txns = 80;
     });
     assert!(log.contains("is back under a later epoch"));
 }
 
 #[test]
-fn one_controller_remains_after_a_winner_dies_halfway() {
-    let naming = Spot::at(Rename, "owners/controller/current.json");
-    for trap in [KillBefore, KillBehind] {
+fn one_controller_remains_if_the_winner_dies_mid_claim() {
+    let naming = StepPattern::at(Rename, "owners/controller/current.json");
+    for trap in [KillBefore, KillAfter] {
         let moves = [
             Move::Pause(Controller),
             Arm(Any, naming, trap),
-            Sprung,
+            AwaitTrap,
             TAKEOVER,
             Heal,
         ];
-        hold_with(&moves, |_, script| script.start_together = true);
+        run_script_with(&moves, |_, script| script.start_together = true);
     }
 }
 
 #[test]
 fn an_assignment_lost_to_a_power_cut_gives_no_epoch_two_owners() {
-    let unsynced = Arm(Controller, Spot::at(Rename, "assignment.json"), KillBehind);
-    hold(&[
+    let unsynced = Arm(
+        Controller,
+        StepPattern::at(Rename, "assignment.json"),
+        KillAfter,
+    );
+    run_script(&[
         unsynced,
         Move::Pause(Follower),
-        Sprung,
+        AwaitTrap,
         Work(300),
         PowerCut,
         Heal,
@@ -117,7 +123,7 @@ fn an_assignment_lost_to_a_power_cut_gives_no_epoch_two_owners() {
 }
 
 #[test]
-fn a_late_approval_opens_no_transaction() {
+fn late_verification_opens_no_transaction() {
     let moves = [
         Work(500),
         Drain(Any),
@@ -127,17 +133,17 @@ fn a_late_approval_opens_no_transaction() {
         Work(500),
         Heal,
     ];
-    let log = hold_with(&moves, |plan, script| {
-        (plan.txns, plan.txn_timeout_ms, script.approval_delay_ms) = (40, 200, 950);
+    let log = run_script_with(&moves, |plan, script| {
+        (plan.txns, plan.txn_timeout_ms, script.verify_delay_ms) = (40, 200, 950);
     });
     assert!(log.matches("ms late").count() > 5);
 }
 
 #[test]
-fn a_late_confirmation_of_a_rerouted_marker_confirms_nothing() {
-    hold(&[
-        Arm(Any, Spot::at(Rename, ".done").after(2), Pause),
-        Sprung,
+fn late_confirmation_of_a_rerouted_marker_is_ignored() {
+    run_script(&[
+        Arm(Any, StepPattern::at(Rename, ".done").after(2), Pause),
+        AwaitTrap,
         TAKEOVER,
         TAKEOVER,
         Heal,
@@ -145,16 +151,16 @@ fn a_late_confirmation_of_a_rerouted_marker_confirms_nothing() {
 }
 
 #[test]
-fn every_partition_gets_one_marker_whoever_dies_during_end_txn() {
-    for spot in [
-        Spot::at(Rename, "txn_state/slot-").after(7),
-        Spot::at(Rename, "marker_queue/"),
-        Spot::at(SyncData, "/journal/").after(9),
-        Spot::at(Rename, ".done"),
-        Spot::at(Remove, ".done"),
+fn crash_during_end_txn_leaves_one_marker_per_partition() {
+    for pattern in [
+        StepPattern::at(Rename, "txn_state/slot-").after(7),
+        StepPattern::at(Rename, "marker_queue/"),
+        StepPattern::at(SyncData, "/journal/").after(9),
+        StepPattern::at(Rename, ".done"),
+        StepPattern::at(Remove, ".done"),
     ] {
-        let moves = [Arm(Any, spot, KillBehind), Sprung, TAKEOVER, Heal];
-        hold_with(&moves, |plan, script| {
+        let moves = [Arm(Any, pattern, KillAfter), AwaitTrap, TAKEOVER, Heal];
+        run_script_with(&moves, |plan, script| {
             (plan.txns, script.lose_hints) = (12, true);
         });
     }
@@ -164,10 +170,10 @@ fn every_partition_gets_one_marker_whoever_dies_during_end_txn() {
 fn offsets_are_decided_once_while_their_slot_moves() {
     // The first write of a transaction's group stages its offsets, and the second decides them.
     for skip in [0, 1] {
-        let write = Spot::at(Rename, "__consumer_offsets/txn-").after(skip);
-        hold(&[
+        let write = StepPattern::at(Rename, "__consumer_offsets/txn-").after(skip);
+        run_script(&[
             Arm(Any, write, Pause),
-            Sprung,
+            AwaitTrap,
             TAKEOVER,
             Heal,
             Drain(Any),
@@ -179,20 +185,20 @@ fn offsets_are_decided_once_while_their_slot_moves() {
 #[test]
 fn an_old_owners_compaction_during_recovery_loses_nothing() {
     for op in [Rename, Remove] {
-        let old = [Arm(Any, Spot::at(op, "/journal/"), Pause), Sprung];
-        let taker = [
-            Arm(Other, Spot::at(List, "/journal"), Pause),
-            Sprung,
+        let old = [Arm(Any, StepPattern::at(op, "/journal/"), Pause), AwaitTrap];
+        let new_owner = [
+            Arm(Other, StepPattern::at(List, "/journal"), Pause),
+            AwaitTrap,
             Resume,
             Work(50),
         ];
         let death = [
             Resume,
-            Arm(Same, Spot::at(Rename, "seals.json"), KillBefore),
-            Sprung,
+            Arm(Same, StepPattern::at(Rename, "seals.json"), KillBefore),
+            AwaitTrap,
         ];
-        hold_with(
-            &[&old[..], &taker, &death, &[TAKEOVER, Heal]].concat(),
+        run_script_with(
+            &[&old[..], &new_owner, &death, &[TAKEOVER, Heal]].concat(),
             |plan, _| {
                 (plan.segment_bytes, plan.clean_ms, plan.think_ms) = (2_048, 20, 20);
                 (plan.producers, plan.batches) = (2, 300);

@@ -13,7 +13,7 @@ use coordinator::service::groups::Route;
 use crate::sim::groups::consumers;
 use coordinator::slot_hash::fnv1a32;
 use coordinator::volume::format::{self, AssignmentFile, BrokerEntry, Format, SlotEntry};
-use coordinator::volume::layout::Place;
+use coordinator::volume::layout::StateFile;
 use store_adapter::ids::{BrokerId, ShardId};
 use store_adapter::volume::Volume;
 use store_adapter::volume::owned::{Area, OwnedFiles};
@@ -22,10 +22,10 @@ use super::super::clients::Target;
 use super::super::disk::Trap;
 use super::super::groups;
 use super::super::instance::{Instance, Role};
-use super::super::net::Duty;
-use super::super::plan::PairAct;
+use super::super::net::Resource;
+use super::super::plan::PairAction;
 use super::super::txns;
-use super::{Director, QUIET};
+use super::{Director, STALL_TIMEOUT};
 
 /// The ID of the simulated controller, which is neither of the two brokers.
 const CONTROLLER: BrokerId = BrokerId(2);
@@ -35,14 +35,14 @@ const TRIES: u32 = 1_200;
 /// The two brokers; `None` for one that is down.
 struct Pair {
     up: [Option<Instance>; 2],
-    on: Target,
+    target: Target,
     /// The shard of each partition.
     shards: Vec<ShardId>,
 }
 
 /// An area that clients use and the assignment can move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Thing {
+enum MovableArea {
     /// A shard, with the partition that is in it.
     Shard(u32),
     TxnSlot(u32),
@@ -53,11 +53,11 @@ fn member(broker: usize) -> BrokerId {
     BrokerId(i32::try_from(broker).unwrap_or(0))
 }
 
-fn slot(file: &mut AssignmentFile, thing: Thing) -> Option<&mut SlotEntry> {
-    let (slots, number) = match thing {
-        Thing::Shard(number) => (&mut file.shards, number),
-        Thing::TxnSlot(number) => (&mut file.txn_slots, number),
-        Thing::GroupSlot(number) => (&mut file.group_slots, number),
+fn slot(file: &mut AssignmentFile, area: MovableArea) -> Option<&mut SlotEntry> {
+    let (slots, number) = match area {
+        MovableArea::Shard(number) => (&mut file.shards, number),
+        MovableArea::TxnSlot(number) => (&mut file.txn_slots, number),
+        MovableArea::GroupSlot(number) => (&mut file.group_slots, number),
     };
     slots.get_mut(usize::try_from(number).ok()?)
 }
@@ -78,30 +78,33 @@ impl Director {
         // A standalone broker creates the volume and the topic, and is then killed.
         let lone = self.first_start().await?;
         let transactions = self.start_transactions().await?;
-        let on = transactions.clone().ok_or("no transactions")?;
-        self.start_groups(std::slice::from_ref(&on));
+        let target = transactions.clone().ok_or("no transactions")?;
+        self.start_groups(std::slice::from_ref(&target));
         let view = lone.running.node.view();
-        let shards = view.topics.by_id(on.id).map(|topic| topic.shards.clone());
+        let shards = view
+            .topics
+            .by_id(target.id)
+            .map(|topic| topic.shards.clone());
         self.sleep(self.world().below(300)).await;
         self.cluster.net.route(None, None);
         self.cluster.kill(lone.number);
         let mut pair = Pair {
             up: [None, None],
-            on,
+            target,
             shards: shards.unwrap_or_default(),
         };
         self.assign(&pair, |world, _| Some(world.index(2))).await?;
         self.start_member(&mut pair, 0).await?;
         self.start_member(&mut pair, 1).await?;
-        for act in self.cluster.plan.pair.clone() {
+        for action in self.cluster.plan.pair.clone() {
             if self.cluster.history.failed() {
                 return Ok(());
             }
-            self.world().note(&format!("act {act:?}"));
+            self.world().note(&format!("act {action:?}"));
             self.cluster.run_late();
-            self.pair_act(&mut pair, act).await?;
+            self.perform_pair(&mut pair, action).await?;
         }
-        self.pair_quiet(&mut pair).await?;
+        self.quiesce_pair(&mut pair).await?;
         if self.cluster.history.failed() {
             return Ok(());
         }
@@ -111,15 +114,15 @@ impl Director {
         self.verify(transactions).await
     }
 
-    fn things(&self, on: &Target) -> Vec<Thing> {
-        let shards = (0..on.partitions.unsigned_abs()).map(Thing::Shard);
+    fn movable_areas(&self, target: &Target) -> Vec<MovableArea> {
+        let shards = (0..target.partitions.unsigned_abs()).map(MovableArea::Shard);
         let slot = |name: String| fnv1a32(name.as_bytes()) % 50;
-        let mut things: Vec<Thing> = shards.collect();
-        things.extend(self.ids().map(slot).map(Thing::TxnSlot));
-        things.extend(self.groups().map(slot).map(Thing::GroupSlot));
-        things.sort_unstable();
-        things.dedup();
-        things
+        let mut areas: Vec<MovableArea> = shards.collect();
+        areas.extend(self.ids().map(slot).map(MovableArea::TxnSlot));
+        areas.extend(self.groups().map(slot).map(MovableArea::GroupSlot));
+        areas.sort_unstable();
+        areas.dedup();
+        areas
     }
 
     /// Writes the next assignment, as a controller does. `choose` maps an area's current broker to
@@ -130,16 +133,16 @@ impl Director {
         choose: impl Fn(&super::World, usize) -> Option<usize>,
     ) -> Result<[bool; 2], String> {
         let volume: Arc<dyn Volume> = Arc::new(self.cluster.volume.clone());
-        let path = Place::Assignment.path();
+        let path = StateFile::Assignment.path();
         let bytes = volume.read(&path, AssignmentFile::LEN_MAX).await;
         let bytes = bytes.map_err(|error| format!("the assignment: {error}"))?;
         let file: Result<AssignmentFile, _> = format::decode(&bytes);
         let mut file = file.map_err(|error| format!("the assignment: {error}"))?;
         list_both(&mut file);
         let mut got = [false, false];
-        for thing in self.things(&pair.on) {
-            let Some(entry) = slot(&mut file, thing) else {
-                return Err(format!("{thing:?} is not assigned"));
+        for area in self.movable_areas(&pair.target) {
+            let Some(entry) = slot(&mut file, area) else {
+                return Err(format!("{area:?} is not assigned"));
             };
             let has = usize::from(entry.broker == member(1));
             let gets = choose(self.world(), has).unwrap_or(has);
@@ -151,8 +154,8 @@ impl Director {
             if let Some(one) = got.get_mut(gets) {
                 *one = true;
             }
-            self.world().note(&format!("{thing:?} goes to {gets}"));
-            self.moves(&mut file, pair, thing);
+            self.world().note(&format!("{area:?} goes to {gets}"));
+            self.move_resources(&mut file, pair, area);
         }
         let owned = OwnedFiles::new(volume, self.env.random.clone());
         let claim = owned.claim_next(Area::Controller, CONTROLLER, None).await;
@@ -167,34 +170,35 @@ impl Director {
     }
 
     /// Moves a shard's partitions with it, and marks the area's resources as having no owner yet.
-    fn moves(&self, file: &mut AssignmentFile, pair: &Pair, thing: Thing) {
+    fn move_resources(&self, file: &mut AssignmentFile, pair: &Pair, area: MovableArea) {
         let net = &self.cluster.net;
-        let owner = slot(file, thing).map(|entry| entry.broker);
-        match (thing, owner) {
-            (Thing::Shard(shard), Some(owner)) => {
+        let owner = slot(file, area).map(|entry| entry.broker);
+        match (area, owner) {
+            (MovableArea::Shard(shard), Some(owner)) => {
                 let numbered = (0_i32..).zip(&pair.shards);
                 for (partition, _) in numbered.filter(|(_, of)| of.0 == shard) {
                     let number = partition.unsigned_abs();
                     let mut entries = file.partitions.iter_mut();
-                    let entry = entries.find(|p| p.topic == pair.on.name && p.partition == number);
+                    let entry =
+                        entries.find(|p| p.topic == pair.target.name && p.partition == number);
                     if let Some(entry) = entry {
                         entry.broker = owner;
                         entry.epoch += 1;
                     }
-                    net.takes(Duty::Partition((pair.on.id, partition)), None);
+                    net.set_owner(Resource::Partition((pair.target.id, partition)), None);
                 }
             }
-            (Thing::GroupSlot(slot), _) => {
-                for group in self.groups().filter(|group| is_of(group, slot)) {
-                    net.takes(Duty::Group(group), None);
+            (MovableArea::GroupSlot(slot), _) => {
+                for group in self.groups().filter(|group| is_in_slot(group, slot)) {
+                    net.set_owner(Resource::Group(group), None);
                 }
             }
-            (Thing::TxnSlot(slot), _) => {
-                for id in self.ids().filter(|id| is_of(id, slot)) {
-                    net.takes(Duty::Txn(id), None);
+            (MovableArea::TxnSlot(slot), _) => {
+                for id in self.ids().filter(|id| is_in_slot(id, slot)) {
+                    net.set_owner(Resource::Txn(id), None);
                 }
             }
-            (Thing::Shard(_), None) => {}
+            (MovableArea::Shard(_), None) => {}
         }
     }
 
@@ -215,35 +219,38 @@ impl Director {
     async fn start_member(&self, pair: &mut Pair, broker: usize) -> Result<(), String> {
         let role = Role::Member(member(broker));
         let up = self
-            .start_beside(role, self.cluster.plan.disk, None)
+            .start_instance(role, self.cluster.plan.disk, None)
             .await?;
-        self.take_duties(pair, &up);
-        if let Some(place) = pair.up.get_mut(broker) {
-            *place = Some(up);
+        self.record_ownership(pair, &up);
+        if let Some(entry) = pair.up.get_mut(broker) {
+            *entry = Some(up);
         }
         self.reroute(pair);
         Ok(())
     }
 
     /// Records this instance as the owner of the resources that it has loaded.
-    fn take_duties(&self, pair: &Pair, up: &Instance) {
+    fn record_ownership(&self, pair: &Pair, up: &Instance) {
         let (net, broker) = (&self.cluster.net, &up.running.broker);
-        for partition in 0..pair.on.partitions {
-            let hosted = broker.topic_by_id(pair.on.id);
+        for partition in 0..pair.target.partitions {
+            let hosted = broker.topic_by_id(pair.target.id);
             let led = hosted.and_then(|topic| topic.partition(partition));
             if let Some(Ok(_)) = led {
-                net.takes(Duty::Partition((pair.on.id, partition)), Some(up.number));
+                net.set_owner(
+                    Resource::Partition((pair.target.id, partition)),
+                    Some(up.number),
+                );
             }
         }
         for group in self.groups() {
             let here = matches!(broker.groups().route(&group), Route::Here { .. });
             if here && broker.groups().admit(&group) != Err(GroupError::NotCoordinator) {
-                net.takes(Duty::Group(group), Some(up.number));
+                net.set_owner(Resource::Group(group), Some(up.number));
             }
         }
         for id in self.ids() {
             if broker.txns().describe(&id) != Err(TxnError::NotCoordinator) {
-                net.takes(Duty::Txn(id), Some(up.number));
+                net.set_owner(Resource::Txn(id), Some(up.number));
             }
         }
     }
@@ -266,52 +273,50 @@ impl Director {
     async fn kill_member(&self, pair: &mut Pair, broker: usize, steps: u64, trap: Trap) {
         if let Some(Some(up)) = pair.up.get(broker) {
             let trap = up.disk.arm(steps, trap);
-            self.sprung(trap, 1_500).await;
+            self.await_trap(trap, 1_500).await;
         }
         self.stop_member(pair, broker);
     }
 
-    async fn pair_act(&self, pair: &mut Pair, act: PairAct) -> Result<(), String> {
-        match act {
-            PairAct::Work(ms) => self.sleep(ms).await,
-            PairAct::Move { after_ms, steps } => {
-                let got = self.assign(pair, some_of).await?;
+    async fn perform_pair(&self, pair: &mut Pair, action: PairAction) -> Result<(), String> {
+        match action {
+            PairAction::Work(ms) => self.sleep(ms).await,
+            PairAction::Move { after_ms, steps } => {
+                let got = self.assign(pair, move_some).await?;
                 self.sleep(after_ms).await;
                 for (broker, _) in (0..).zip(got).filter(|(_, got)| *got) {
-                    self.kill_member(pair, broker, steps, Trap::KillBehind)
-                        .await;
+                    self.kill_member(pair, broker, steps, Trap::KillAfter).await;
                     self.start_member(pair, broker).await?;
                 }
             }
-            PairAct::Kill {
+            PairAction::Kill {
                 broker,
                 steps,
-                behind,
+                after_step,
                 moving,
             } => {
-                let trap = if behind {
-                    Trap::KillBehind
+                let trap = if after_step {
+                    Trap::KillAfter
                 } else {
                     Trap::KillBefore
                 };
                 self.kill_member(pair, broker, steps, trap).await;
                 if moving {
                     // The other broker takes over its new areas at its next startup.
-                    self.assign(pair, some_of).await?;
+                    self.assign(pair, move_some).await?;
                     self.sleep(self.world().below(1_500)).await;
                 }
                 self.start_member(pair, broker).await?;
             }
-            PairAct::Cut { broker, steps } => {
-                self.kill_member(pair, broker, steps, Trap::KillBehind)
-                    .await;
+            PairAction::PowerCut { broker, steps } => {
+                self.kill_member(pair, broker, steps, Trap::KillAfter).await;
                 self.sleep(self.world().below(100)).await;
                 self.stop_member(pair, 1 - broker);
                 self.cluster.power_cut(&self.env).await;
                 self.start_member(pair, 0).await?;
                 self.start_member(pair, 1).await?;
             }
-            PairAct::Pause {
+            PairAction::Pause {
                 broker,
                 steps,
                 hold_ms,
@@ -338,7 +343,7 @@ impl Director {
             return Ok(());
         };
         let (disk, node) = (up.disk.clone(), up.node);
-        self.sprung(disk.arm(steps, Trap::Pause), 500).await;
+        self.await_trap(disk.arm(steps, Trap::Pause), 500).await;
         disk.disarm();
         self.world().pause(node);
         self.assign(pair, |_, _| Some(other)).await?;
@@ -351,11 +356,11 @@ impl Director {
     }
 
     /// Ends all faults, and waits until all clients are done and all transactions are complete.
-    async fn pair_quiet(&self, pair: &mut Pair) -> Result<(), String> {
+    async fn quiesce_pair(&self, pair: &mut Pair) -> Result<(), String> {
         self.world().note("calm");
-        self.cluster.net.calm();
+        self.cluster.net.stop_faults();
         // A directory listing of a marker queue may be a minute old.
-        let patience = if self.cluster.plan.stale { 7 } else { 2 } * QUIET;
+        let timeout = if self.cluster.plan.stale { 7 } else { 2 } * STALL_TIMEOUT;
         let mut restarts = 0;
         self.restart(pair).await?;
         let mut progress = self.cluster.history.progress();
@@ -369,7 +374,7 @@ impl Director {
             if present != progress {
                 (progress, since) = (present, now);
             }
-            if now.saturating_sub(since) > patience {
+            if now.saturating_sub(since) > timeout {
                 if restarts == 2 {
                     return Err("transactors get nowhere without any fault".to_owned());
                 }
@@ -378,8 +383,8 @@ impl Director {
                 self.restart(pair).await?;
             }
         }
-        self.decided(&pair.up, &pair.on).await?;
-        self.members_are_well().await?;
+        self.await_txns_complete(&pair.up, &pair.target).await?;
+        self.await_stable_groups().await?;
         self.world().kill(self.clients);
         Ok(())
     }
@@ -389,20 +394,24 @@ impl Director {
             self.stop_member(pair, broker);
             self.start_member(pair, broker).await?;
             if let Some(Some(up)) = pair.up.get(broker) {
-                up.disk.calm();
+                up.disk.stop_faults();
             }
         }
         Ok(())
     }
 
     /// Waits until the brokers have completed every transaction without outside help.
-    pub(super) async fn decided(&self, up: &[Option<Instance>], on: &Target) -> Result<(), String> {
+    pub(super) async fn await_txns_complete(
+        &self,
+        up: &[Option<Instance>],
+        target: &Target,
+    ) -> Result<(), String> {
         let mut open = BTreeMap::new();
         for _ in 0..TRIES {
             open.clear();
             for (number, up) in (0..).zip(up) {
                 let Some(up) = up else { continue };
-                open.insert(number, undecided(up, on));
+                open.insert(number, undecided(up, target));
             }
             if open.values().all(Vec::is_empty) || self.cluster.history.failed() {
                 return Ok(());
@@ -413,17 +422,17 @@ impl Director {
     }
 }
 
-fn is_of(name: &str, slot: u32) -> bool {
+fn is_in_slot(name: &str, slot: u32) -> bool {
     fnv1a32(name.as_bytes()) % 50 == slot
 }
 
 /// Moves an area to the other broker with a probability of 40%.
-fn some_of(world: &super::World, has: usize) -> Option<usize> {
+fn move_some(world: &super::World, has: usize) -> Option<usize> {
     world.chance(40).then_some(1 - has)
 }
 
 /// Describes the broker's incomplete transactions, and the partitions with an open one.
-fn undecided(up: &Instance, on: &Target) -> Vec<String> {
+fn undecided(up: &Instance, target: &Target) -> Vec<String> {
     let (broker, mut open) = (&up.running.broker, Vec::new());
     let txns = broker.txns();
     open.extend(
@@ -432,8 +441,8 @@ fn undecided(up: &Instance, on: &Target) -> Vec<String> {
             .map(|id| format!("{id} is decided")),
     );
     open.extend(txns.owed().iter().map(|id| format!("{id} is owed")));
-    for partition in 0..on.partitions {
-        let hosted = broker.topic_by_id(on.id);
+    for partition in 0..target.partitions {
+        let hosted = broker.topic_by_id(target.id);
         if let Some(Ok(led)) = hosted.and_then(|topic| topic.partition(partition)) {
             let visible = led.visible();
             if visible.last_stable < visible.high_watermark {

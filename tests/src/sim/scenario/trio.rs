@@ -15,9 +15,9 @@ use tokio::sync::oneshot;
 use super::super::clients::Target;
 use super::super::disk::Trap;
 use super::super::instance::{Instance, Role};
-use super::super::net::Duty;
-use super::super::script::{Move, Script, Who};
-use super::{Director, QUIET};
+use super::super::net::Resource;
+use super::super::script::{Move, Script, Selector};
+use super::{Director, STALL_TIMEOUT};
 
 /// The broker that was seen as the owner of an area under an epoch.
 type Owners = Arc<Mutex<BTreeMap<(String, u64), BrokerId>>>;
@@ -30,7 +30,7 @@ struct Trio {
     last: usize,
     traps: Vec<(usize, Trap, oneshot::Receiver<()>)>,
     owners: Owners,
-    areas: BTreeMap<Duty, String>,
+    areas: BTreeMap<Resource, String>,
 }
 
 impl Trio {
@@ -39,13 +39,13 @@ impl Trio {
         up.filter_map(|(n, up)| Some((n, up.as_ref().filter(|_| !self.paused.contains(&n))?)))
     }
 
-    fn matching(&self, who: Who) -> Vec<(usize, &Instance)> {
-        let matches = |(n, up): &(usize, &Instance)| match who {
-            Who::Any => true,
-            Who::Controller => up.running.node.is_controller(),
-            Who::Follower => !up.running.node.is_controller(),
-            Who::Same => *n == self.last,
-            Who::Other => *n != self.last,
+    fn matching(&self, selector: Selector) -> Vec<(usize, &Instance)> {
+        let matches = |(n, up): &(usize, &Instance)| match selector {
+            Selector::Any => true,
+            Selector::Controller => up.running.node.is_controller(),
+            Selector::Follower => !up.running.node.is_controller(),
+            Selector::Same => *n == self.last,
+            Selector::Other => *n != self.last,
         };
         self.running().filter(matches).collect()
     }
@@ -78,10 +78,10 @@ impl Director {
         self.start_peers(&mut trio, 3).await?;
         // Wait until the controller has balanced the areas.
         self.sleep(6_500).await;
-        let targets = self.lasting_topics().await?;
+        let targets = self.create_main_topics().await?;
         self.start_clients(&targets);
-        let on = self.start_transactions().await?.ok_or("no transactions")?;
-        trio.areas = self.areas(&trio, &on).ok_or("the topic is unknown")?;
+        let target = self.start_transactions().await?.ok_or("no transactions")?;
+        trio.areas = self.areas(&trio, &target).ok_or("the topic is unknown")?;
         self.route_peers(&trio);
         for step in &script.moves {
             if self.cluster.history.failed() {
@@ -89,39 +89,39 @@ impl Director {
             }
             self.world().note(&format!("move {step:?}"));
             self.cluster.run_late();
-            if !self.make(&mut trio, *step).await? && script.is_exact {
+            if !self.perform_move(&mut trio, *step).await? && script.is_exact {
                 return Err(format!("{step:?} did not happen"));
             }
-            self.bury(&mut trio);
+            self.remove_dead(&mut trio);
         }
-        self.trio_quiet(&mut trio, &on).await?;
+        self.quiesce_trio(&mut trio, &target).await?;
         if self.cluster.history.failed() {
             return Ok(());
         }
         self.cluster.net.route(None, None);
         trio.running()
             .for_each(|(_, up)| self.cluster.kill(up.number));
-        self.verify(Some(on)).await
+        self.verify(Some(target)).await
     }
 
     /// The area of each resource, from a broker that knows the topic.
-    fn areas(&self, trio: &Trio, on: &Target) -> Option<BTreeMap<Duty, String>> {
+    fn areas(&self, trio: &Trio, target: &Target) -> Option<BTreeMap<Resource, String>> {
         let mut views = trio.running().map(|(_, up)| up.running.node.view());
-        let view = views.find(|view| view.topics.by_id(on.id).is_some())?;
+        let view = views.find(|view| view.topics.by_id(target.id).is_some())?;
         let mut areas = BTreeMap::new();
-        for (partition, shard) in (0..).zip(&view.topics.by_id(on.id)?.shards) {
+        for (partition, shard) in (0..).zip(&view.topics.by_id(target.id)?.shards) {
             areas.insert(
-                Duty::Partition((on.id, partition)),
+                Resource::Partition((target.id, partition)),
                 format!("shard-{}", shard.0),
             );
         }
         for id in self.ids() {
             let (slot, _) = view.assignment.txn_slot(&id)?;
-            areas.insert(Duty::Txn(id), format!("txn-slot-{slot}"));
+            areas.insert(Resource::Txn(id), format!("txn-slot-{slot}"));
         }
         for group in self.groups() {
             let (slot, _) = view.assignment.group_slot(&group)?;
-            areas.insert(Duty::Group(group), format!("group-slot-{slot}"));
+            areas.insert(Resource::Group(group), format!("group-slot-{slot}"));
         }
         Some(areas)
     }
@@ -131,29 +131,29 @@ impl Director {
         // A controller must load all its files without an error, which a faulty disk may never
         // allow.
         let disks: Vec<_> = trio.running().map(|(_, up)| up.disk.clone()).collect();
-        let calm_down = async {
+        let stop_faults = async {
             self.sleep(10_000).await;
             for disk in &disks {
-                disk.calm();
+                disk.stop_faults();
             }
             std::future::pending().await
         };
-        let places = (0..).zip(&mut trio.up).take(count);
-        let start = async |(id, place): (i32, &mut Option<Instance>)| {
-            if place.is_none() {
+        let entries = (0..).zip(&mut trio.up).take(count);
+        let start = async |(id, entry): (i32, &mut Option<Instance>)| {
+            if entry.is_none() {
                 let role = Role::Peer(BrokerId(id));
                 let up = self
-                    .start_beside(role, self.cluster.plan.disk, None)
+                    .start_instance(role, self.cluster.plan.disk, None)
                     .await?;
                 self.watch_owners(&up, trio.owners.clone());
-                *place = Some(up);
+                *entry = Some(up);
             }
             Ok(())
         };
         let started = tokio::select! {
             biased;
-            started = join_all(places.map(start)) => started.into_iter().collect(),
-            never = calm_down => never,
+            started = join_all(entries.map(start)) => started.into_iter().collect(),
+            never = stop_faults => never,
         };
         self.route_peers(trio);
         started
@@ -193,9 +193,9 @@ impl Director {
     }
 
     /// Forgets the processes that have ended.
-    fn bury(&self, trio: &mut Trio) {
-        for place in &mut trio.up {
-            if let Some(up) = place.take_if(|up| !self.world().is_alive(up.node)) {
+    fn remove_dead(&self, trio: &mut Trio) {
+        for entry in &mut trio.up {
+            if let Some(up) = entry.take_if(|up| !self.world().is_alive(up.node)) {
                 self.cluster.kill(up.number);
             }
         }
@@ -204,23 +204,27 @@ impl Director {
     }
 
     /// Returns whether there was a broker to make the move on.
-    async fn make(&self, trio: &mut Trio, step: Move) -> Result<bool, String> {
+    async fn perform_move(&self, trio: &mut Trio, step: Move) -> Result<bool, String> {
         match step {
             Move::Work(ms) => self.sleep(ms).await,
-            Move::Arm(who, spot, trap) => {
-                let armed = trio.matching(who).into_iter();
+            Move::Arm(selector, pattern, trap) => {
+                let armed = trio.matching(selector).into_iter();
                 trio.traps = armed
-                    .map(|(n, up)| (n, trap, up.disk.arm_at(spot, trap)))
+                    .map(|(n, up)| (n, trap, up.disk.arm_at(pattern, trap)))
                     .collect();
             }
-            Move::Sprung => return Ok(self.first_sprung(trio).await),
-            Move::Pause(who) | Move::Drain(who) | Move::Deafen(who, _) => {
-                let matching = trio.matching(who);
+            Move::AwaitTrap => return Ok(self.await_first_trap(trio).await),
+            Move::Pause(selector)
+            | Move::Drain(selector)
+            | Move::FailAssignmentReads(selector, _) => {
+                let matching = trio.matching(selector);
                 let Some(&(n, up)) = matching.get(self.world().index(matching.len())) else {
                     return Ok(false);
                 };
                 match step {
-                    Move::Deafen(_, deaf) => up.disk.set_deaf(deaf),
+                    Move::FailAssignmentReads(_, unreadable) => {
+                        up.disk.set_assignment_unreadable(unreadable)
+                    }
                     Move::Drain(_) => self.drain(up).await,
                     _ => {
                         self.world().pause(up.node);
@@ -236,7 +240,7 @@ impl Director {
             Move::Heal => {
                 trio.paused.clear();
                 for (_, up) in trio.running() {
-                    up.disk.set_deaf(false);
+                    up.disk.set_assignment_unreadable(false);
                     self.world().resume(up.node);
                 }
                 self.start_peers(trio, 3).await?;
@@ -246,7 +250,7 @@ impl Director {
         Ok(true)
     }
 
-    async fn first_sprung(&self, trio: &mut Trio) -> bool {
+    async fn await_first_trap(&self, trio: &mut Trio) -> bool {
         let mut traps = std::mem::take(&mut trio.traps);
         if traps.is_empty() {
             return false;
@@ -256,11 +260,11 @@ impl Director {
             (_, first, _) = select_all(traps.iter_mut().map(|trap| &mut trap.2)) => Some(first),
             () = self.env.clock.sleep(Duration::from_secs(8)) => None,
         };
-        for (index, (n, trap, mut sprung)) in traps.into_iter().enumerate() {
+        for (index, (n, trap, mut fired)) in traps.into_iter().enumerate() {
             if first == Some(index) {
                 trio.last = n;
             }
-            if trap == Trap::Pause && (first == Some(index) || sprung.try_recv().is_ok()) {
+            if trap == Trap::Pause && (first == Some(index) || fired.try_recv().is_ok()) {
                 trio.paused.push_back(n);
             }
             trio.up[n].iter().for_each(|up| up.disk.disarm());
@@ -285,13 +289,13 @@ impl Director {
     }
 
     /// Ends all faults. Everything must then finish without an operator.
-    async fn trio_quiet(&self, trio: &mut Trio, on: &Target) -> Result<(), String> {
+    async fn quiesce_trio(&self, trio: &mut Trio, target: &Target) -> Result<(), String> {
         self.world().note("calm");
-        self.cluster.net.calm();
-        self.make(trio, Move::Heal).await?;
-        trio.running().for_each(|(_, up)| up.disk.calm());
+        self.cluster.net.stop_faults();
+        self.perform_move(trio, Move::Heal).await?;
+        trio.running().for_each(|(_, up)| up.disk.stop_faults());
         // A listing of a queue may be a minute old.
-        let patience = if self.cluster.plan.stale { 7 } else { 2 } * QUIET;
+        let timeout = if self.cluster.plan.stale { 7 } else { 2 } * STALL_TIMEOUT;
         let (mut progress, mut since) = (0, self.env.clock.monotonic());
         while self.working.load(Ordering::Relaxed) > 0 && !self.cluster.history.failed() {
             self.sleep(20).await;
@@ -299,15 +303,15 @@ impl Director {
             if present != progress {
                 (progress, since) = (present, now);
             }
-            if now.saturating_sub(since) > patience {
+            if now.saturating_sub(since) > timeout {
                 return Err("clients get nowhere without any fault".to_owned());
             }
         }
-        self.decided(&trio.up, on).await?;
-        self.members_are_well().await?;
+        self.await_txns_complete(&trio.up, target).await?;
+        self.await_stable_groups().await?;
         self.world().kill(self.clients);
         self.sleep(3_000).await;
-        match trio.matching(Who::Controller).len() {
+        match trio.matching(Selector::Controller).len() {
             1 => Ok(()),
             count => Err(format!("{count} controllers remain")),
         }

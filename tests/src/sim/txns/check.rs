@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::check::{Failure, Log, read_log};
 use super::super::clients::{Client, Target};
-use super::super::history::{Place, RecordId};
+use super::super::history::{RecordId, TopicPartition};
 use super::super::net::Connection;
 use super::inspect::inspect;
-use super::reader::{committed, look};
-use super::{MARK, Txn, TxnLedger, Wish};
+use super::reader::{check_group_offset, committed};
+use super::{Intent, TXN_BIT, Txn, TxnLedger};
 
 /// Maximum polls, 100 ms apart, while a transaction is incomplete.
 pub(super) const TRIES: u32 = 600;
@@ -18,60 +18,60 @@ pub(super) const TRIES: u32 = 600;
 pub(crate) async fn check(
     client: &Client,
     ledger: &TxnLedger,
-    on: &Target,
+    target: &Target,
     ids: u32,
 ) -> Result<(), Failure> {
     let mut outcomes: BTreeMap<u32, bool> = BTreeMap::new();
     let mut found: BTreeSet<RecordId> = BTreeSet::new();
-    for partition in 0..on.partitions {
-        let place = (on.id, partition);
+    for partition in 0..target.partitions {
+        let tp = (target.id, partition);
         let connection = client.connect().await;
-        let log = decided_log(client, &connection, place).await?;
-        let visible = walk(client, place, &log, &mut outcomes, &mut found);
-        found.extend(gone(client, place, &log));
-        let view = read_log(client, &connection, place, 1).await?;
+        let log = decided_log(client, &connection, tp).await?;
+        let visible = replay(client, tp, &log, &mut outcomes, &mut found);
+        found.extend(deleted_by_retention(client, tp, &log));
+        let view = read_log(client, &connection, tp, 1).await?;
         let view = committed(&view.batches, &view.aborted);
         if view != visible {
-            let what = format!(
-                "{place:?}: {} records are committed, {} are read",
+            let message = format!(
+                "{tp:?}: {} records are committed, {} are read",
                 visible.len(),
                 view.len()
             );
-            client.history.violation(&what);
+            client.history.violation(&message);
         }
     }
-    against_ledger(client, ledger, &outcomes, &found);
+    check_against_ledger(client, ledger, &outcomes, &found);
     for id in 0..ids {
-        offsets(client, ledger, on, id, &outcomes).await?;
+        check_offsets(client, ledger, target, id, &outcomes).await?;
     }
-    inspect(client, ledger, on, ids).await
+    inspect(client, ledger, target, ids).await
 }
 
 /// Reads the whole log once it has no open transaction.
 async fn decided_log(
     client: &Client,
     connection: &Connection,
-    place: Place,
+    tp: TopicPartition,
 ) -> Result<Log, Failure> {
     for _ in 0..TRIES {
-        let log = read_log(client, connection, place, 0).await?;
+        let log = read_log(client, connection, tp, 0).await?;
         if log.last_stable == log.high_watermark {
             return Ok(log);
         }
         client.pause(100, 100).await;
     }
-    Err(format!("a transaction on {place:?} is never finished"))
+    Err(format!("a transaction on {tp:?} is never finished"))
 }
 
 /// Replays a log, records each transaction's outcome, and returns the committed records.
-fn walk(
+fn replay(
     client: &Client,
-    place: Place,
+    tp: TopicPartition,
     log: &Log,
     outcomes: &mut BTreeMap<u32, bool>,
     found: &mut BTreeSet<RecordId>,
 ) -> Vec<(i64, RecordId)> {
-    let wrong = |what: String| client.history.violation(&format!("{place:?}: {what}"));
+    let wrong = |message: String| client.history.violation(&format!("{tp:?}: {message}"));
     let mut open: BTreeMap<i64, (u32, Vec<(i64, RecordId)>)> = BTreeMap::new();
     let mut visible = Vec::new();
     let (mut ended, mut marked) = (BTreeSet::new(), BTreeSet::new());
@@ -94,7 +94,7 @@ fn walk(
             continue;
         }
         for (offset, record) in (base..).zip(&batch.records) {
-            let number = record.session & !MARK;
+            let number = record.session & !TXN_BIT;
             let (of, records) = open.entry(pid).or_insert((number, Vec::new()));
             if *of != number || ended.contains(&number) || !batch.header.is_transactional() {
                 wrong(format!("{record:?} at {offset} lies in txn {of} of {pid}"));
@@ -121,13 +121,13 @@ fn walk(
 }
 
 /// Records that were seen below the current log start offset.
-fn gone(client: &Client, place: Place, log: &Log) -> Vec<RecordId> {
-    let (seen, _) = client.history.known(place);
+fn deleted_by_retention(client: &Client, tp: TopicPartition, log: &Log) -> Vec<RecordId> {
+    let (seen, _) = client.history.known(tp);
     let below = seen.range(..log.start);
     below.map(|(_, record)| *record).collect()
 }
 
-fn against_ledger(
+fn check_against_ledger(
     client: &Client,
     ledger: &TxnLedger,
     outcomes: &BTreeMap<u32, bool>,
@@ -138,31 +138,31 @@ fn against_ledger(
             return;
         };
         let outcome = outcomes.get(&number).copied();
-        let right = match (txn.wish, outcome) {
-            (Wish::Commit, Some(false)) => !txn.answered,
-            (_, Some(true)) => txn.wish == Wish::Commit && !txn.refused,
+        let right = match (txn.intent, outcome) {
+            (Intent::Commit, Some(false)) => !txn.end_acked,
+            (_, Some(true)) => txn.intent == Intent::Commit && !txn.end_rejected,
             (_, _) => true,
         };
-        let committed = outcome == Some(true) || (txn.wish == Wish::Commit && txn.answered);
+        let committed = outcome == Some(true) || (txn.intent == Intent::Commit && txn.end_acked);
         let lost = txn.acked.iter().find(|record| !found.contains(record));
         if !right || (committed && lost.is_some()) {
-            let what = format!("txn {number} came to {outcome:?}, lost {lost:?}: {txn:?}");
-            client.history.violation(&what);
+            let message = format!("txn {number} came to {outcome:?}, lost {lost:?}: {txn:?}");
+            client.history.violation(&message);
         }
     }
 }
 
 /// Checks that a group's offset is that of the ID's last transaction that committed one.
-async fn offsets(
+async fn check_offsets(
     client: &Client,
     ledger: &TxnLedger,
-    on: &Target,
+    target: &Target,
     id: u32,
     outcomes: &BTreeMap<u32, bool>,
 ) -> Result<(), Failure> {
     let is_committed = |(number, txn): &(u32, Txn)| {
-        let known = txn.wish == Wish::Commit && txn.answered && !txn.refused;
-        txn.id == id && txn.offset && (known || outcomes.get(number) == Some(&true))
+        let known = txn.intent == Intent::Commit && txn.end_acked && !txn.end_rejected;
+        txn.id == id && txn.offset_acked && (known || outcomes.get(number) == Some(&true))
     };
     let all = (1..).map_while(|number| Some((number, ledger.get(number)?)));
     let least = all
@@ -171,7 +171,7 @@ async fn offsets(
         .map_or(-1, |(n, _)| i64::from(n));
     for _ in 0..TRIES {
         let connection = client.connect().await;
-        if look(client, ledger, &connection, on, id, least).await == Some(true) {
+        if check_group_offset(client, ledger, &connection, target, id, least).await == Some(true) {
             return Ok(());
         }
         if client.history.failed() {

@@ -6,10 +6,10 @@
 //! its transaction.
 
 mod check;
+mod describe;
 mod inspect;
-mod past;
+mod old_ids;
 mod reader;
-mod shown;
 mod transactor;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,25 +17,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use parking_lot::Mutex;
 
 pub(crate) use self::check::check;
-pub(crate) use self::past::leave_ids;
+use self::describe::Progress;
+pub(crate) use self::old_ids::write_old_ids;
 pub(crate) use self::reader::CommittedReader;
-use self::shown::Reached;
 pub(crate) use self::transactor::Transactor;
 use super::clients::Client;
-use super::history::{Place, RecordId};
+use super::history::{RecordId, TopicPartition};
 use super::plan::Plan;
 
 /// Set in the session of every record of a transaction.
-const MARK: u32 = 1 << 31;
+const TXN_BIT: u32 = 1 << 31;
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR and
 /// CONCURRENT_TRANSACTIONS.
-const AGAIN: [i16; 4] = [14, 15, 16, 51];
+const RETRIABLE: [i16; 4] = [14, 15, 16, 51];
 
 /// The outcome that a client requested for its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wish {
+pub(crate) enum Intent {
     /// No EndTxn was sent: the transaction is in progress, or its client disappeared.
-    Nothing,
+    Undecided,
     Commit,
     Abort,
 }
@@ -44,14 +44,14 @@ pub(crate) enum Wish {
 struct Txn {
     /// Number of its transactional id.
     id: u32,
-    wish: Wish,
+    intent: Intent,
     /// EndTxn succeeded.
-    answered: bool,
+    end_acked: bool,
     /// EndTxn failed with INVALID_TXN_STATE (48), so the requested outcome must never happen.
-    refused: bool,
+    end_rejected: bool,
     acked: BTreeSet<RecordId>,
     /// TxnOffsetCommit succeeded.
-    offset: bool,
+    offset_acked: bool,
 }
 
 #[derive(Debug, Default)]
@@ -64,11 +64,11 @@ struct Inner {
     /// The highest committed offset that was seen, by id.
     offsets: BTreeMap<u32, i64>,
     /// The highest last stable offset returned to any client.
-    stable: BTreeMap<Place, i64>,
+    stable: BTreeMap<TopicPartition, i64>,
     /// The furthest progress of each ID seen over HTTP, and its decision.
-    reached: BTreeMap<u32, (Reached, Option<Wish>)>,
+    progress: BTreeMap<u32, (Progress, Option<Intent>)>,
     read: u64,
-    looks: u64,
+    queries: u64,
 }
 
 /// The outcomes of transactions, as far as clients know them.
@@ -76,30 +76,30 @@ struct Inner {
 pub(crate) struct TxnLedger {
     inner: Mutex<Inner>,
     /// EndTxn may succeed while markers for another broker are still queued.
-    queues: bool,
+    queues_markers: bool,
 }
 
 impl TxnLedger {
     pub(crate) fn new(plan: &Plan) -> Self {
         Self {
             inner: Mutex::default(),
-            queues: plan.has_peers(),
+            queues_markers: plan.has_peers(),
         }
     }
 
     /// Counts of the operations, for the report.
     pub(crate) fn summary(&self) -> String {
         let inner = self.inner.lock();
-        let of = |wish: Wish| inner.txns.iter().filter(move |txn| txn.wish == wish);
+        let of = |intent: Intent| inner.txns.iter().filter(move |txn| txn.intent == intent);
         format!(
             "{} transactions ({} committed, {} aborted, {} sessions), {} records read committed, \
              {} staged offsets looked at",
             inner.txns.len(),
-            of(Wish::Commit).filter(|txn| txn.answered).count(),
-            of(Wish::Abort).filter(|txn| txn.answered).count(),
+            of(Intent::Commit).filter(|txn| txn.end_acked).count(),
+            of(Intent::Abort).filter(|txn| txn.end_acked).count(),
             inner.sessions.len(),
             inner.read,
-            inner.looks,
+            inner.queries,
         )
     }
 
@@ -114,8 +114,8 @@ impl TxnLedger {
             client.history.session(producer.0);
         }
         if of != id || twice {
-            let what = format!("{producer:?} was given to {id}; before, to {of}");
-            client.history.violation(&what);
+            let message = format!("{producer:?} was given to {id}; before, to {of}");
+            client.history.violation(&message);
         }
     }
 
@@ -125,15 +125,15 @@ impl TxnLedger {
         match before {
             None => drop(client.history.session(producer)),
             Some(of) if of != id => {
-                let what = format!("producer id {producer} of {of} was given to {id}");
-                client.history.violation(&what);
+                let message = format!("producer id {producer} of {of} was given to {id}");
+                client.history.violation(&message);
             }
             Some(_) => {}
         }
     }
 
     /// Transactional ids that have begun a session.
-    fn began(&self) -> BTreeSet<String> {
+    fn initialized_ids(&self) -> BTreeSet<String> {
         self.inner
             .lock()
             .producers
@@ -143,21 +143,21 @@ impl TxnLedger {
     }
 
     /// Whether a session of an id has begun.
-    fn has_begun(&self, id: u32) -> bool {
+    fn is_initialized(&self, id: u32) -> bool {
         self.inner.lock().producers.values().any(|of| *of == id)
     }
 
     /// The furthest progress of an ID seen over HTTP, and its decision.
-    fn reached(&self, id: u32) -> (Reached, Option<Wish>) {
+    fn progress(&self, id: u32) -> (Progress, Option<Intent>) {
         let inner = self.inner.lock();
-        inner.reached.get(&id).copied().unwrap_or_default()
+        inner.progress.get(&id).copied().unwrap_or_default()
     }
 
     /// Records the progress of an ID seen over HTTP.
-    fn reach(&self, id: u32, reached: (Reached, Option<Wish>)) {
+    fn record_progress(&self, id: u32, reached: (Progress, Option<Intent>)) {
         let mut inner = self.inner.lock();
-        inner.looks += 1;
-        let known = inner.reached.entry(id).or_default();
+        inner.queries += 1;
+        let known = inner.progress.entry(id).or_default();
         if reached.0 >= known.0 {
             *known = reached;
         }
@@ -167,18 +167,18 @@ impl TxnLedger {
     fn may_commit(&self, id: u32) -> bool {
         let inner = self.inner.lock();
         let mut txns = inner.txns.iter();
-        txns.any(|txn| txn.id == id && txn.wish == Wish::Commit)
+        txns.any(|txn| txn.id == id && txn.intent == Intent::Commit)
     }
 
     fn begin(&self, id: u32) -> u32 {
         let mut inner = self.inner.lock();
         inner.txns.push(Txn {
             id,
-            wish: Wish::Nothing,
-            answered: false,
-            refused: false,
+            intent: Intent::Undecided,
+            end_acked: false,
+            end_rejected: false,
             acked: BTreeSet::new(),
-            offset: false,
+            offset_acked: false,
         });
         u32::try_from(inner.txns.len()).unwrap_or(0)
     }
@@ -198,35 +198,37 @@ impl TxnLedger {
     /// A lower bound for the committed offset of an ID's group.
     fn committed_offset(&self, id: u32) -> i64 {
         let inner = self.inner.lock();
-        if self.queues {
+        if self.queues_markers {
             return inner.offsets.get(&id).copied().unwrap_or(-1);
         }
         let committed = (1_i64..).zip(&inner.txns).filter(|(_, txn)| {
-            txn.id == id && txn.wish == Wish::Commit && txn.answered && txn.offset
+            txn.id == id && txn.intent == Intent::Commit && txn.end_acked && txn.offset_acked
         });
         committed.map(|(number, _)| number).last().unwrap_or(-1)
     }
 
     /// Checks that a record returned under read_committed belongs to a requested commit.
-    fn shown(&self, client: &Client, offset: i64, record: RecordId) {
-        let txn = self.get(record.session & !MARK);
+    fn check_committed_record(&self, client: &Client, offset: i64, record: RecordId) {
+        let txn = self.get(record.session & !TXN_BIT);
         self.inner.lock().read += 1;
-        if record.session & MARK == 0 || txn.as_ref().is_none_or(|txn| txn.wish != Wish::Commit) {
-            let what = format!("{record:?} at {offset} was shown as committed, of {txn:?}");
-            client.history.violation(&what);
+        if record.session & TXN_BIT == 0
+            || txn.as_ref().is_none_or(|txn| txn.intent != Intent::Commit)
+        {
+            let message = format!("{record:?} at {offset} was shown as committed, of {txn:?}");
+            client.history.violation(&message);
         }
     }
 
     /// Checks that the last stable offset from the current leader never decreases.
-    fn stable(&self, client: &Client, place: Place, offset: i64) {
+    fn check_last_stable(&self, client: &Client, tp: TopicPartition, offset: i64) {
         let mut inner = self.inner.lock();
-        let known = inner.stable.entry(place).or_insert(0);
+        let known = inner.stable.entry(tp).or_insert(0);
         let before = *known;
         *known = before.max(offset);
         drop(inner);
         if offset < before {
-            let what = format!("the last stable offset of {place:?} was {before} and is {offset}");
-            client.history.violation(&what);
+            let message = format!("the last stable offset of {tp:?} was {before} and is {offset}");
+            client.history.violation(&message);
         }
     }
 
@@ -234,18 +236,18 @@ impl TxnLedger {
     fn offset_seen(&self, client: &Client, id: u32, least: i64, offset: i64) {
         {
             let mut inner = self.inner.lock();
-            inner.looks += 1;
+            inner.queries += 1;
             let highest = inner.offsets.entry(id).or_insert(-1);
             *highest = offset.max(*highest);
         }
         let number = u32::try_from(offset).unwrap_or(0);
         let right = match self.get(number) {
             None => offset == -1,
-            Some(txn) => txn.id == id && txn.wish == Wish::Commit && !txn.refused,
+            Some(txn) => txn.id == id && txn.intent == Intent::Commit && !txn.end_rejected,
         };
         if !right || offset < least {
-            let what = format!("id {id}: offset {offset} is committed, at least {least} was");
-            client.history.violation(&what);
+            let message = format!("id {id}: offset {offset} is committed, at least {least} was");
+            client.history.violation(&message);
         }
     }
 }

@@ -12,14 +12,14 @@ use kafka_protocol::messages::{GroupId, OffsetFetchRequest};
 use kafka_protocol::protocol::StrBytes;
 
 use super::super::clients::{Client, ReadBatch, Target, read_batches};
-use super::super::history::{Place, RecordId};
-use super::super::net::{Connection, Duty};
+use super::super::history::{RecordId, TopicPartition};
+use super::super::net::{Connection, Resource};
 use super::super::reader::{contiguous, fetch_request};
-use super::{TxnLedger, name, shown};
+use super::{TxnLedger, describe, name};
 use crate::raw::ops::topic_name;
 
 /// A transaction's offset commit is still pending.
-const UNSTABLE: i16 = 88;
+const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 
 /// The records, with their offsets, that a client keeps after dropping aborted batches. `aborted`
 /// holds the producer ID and first offset of each aborted transaction.
@@ -49,7 +49,7 @@ pub(super) fn committed(batches: &[ReadBatch], aborted: &[(i64, i64)]) -> Vec<(i
 pub(crate) struct CommittedReader {
     pub(crate) client: Client,
     pub(crate) ledger: Arc<TxnLedger>,
-    pub(crate) on: Target,
+    pub(crate) target: Target,
     /// Transactional ids.
     pub(crate) ids: u32,
 }
@@ -57,13 +57,13 @@ pub(crate) struct CommittedReader {
 impl CommittedReader {
     /// Reads for ever.
     pub(crate) async fn run(self) {
-        let mut offsets: BTreeMap<Place, i64> = BTreeMap::new();
-        for partition in 0..self.on.partitions {
-            offsets.insert((self.on.id, partition), 0);
+        let mut offsets: BTreeMap<TopicPartition, i64> = BTreeMap::new();
+        for partition in 0..self.target.partitions {
+            offsets.insert((self.target.id, partition), 0);
         }
         loop {
             let connection = self.client.connect().await;
-            while self.round(&connection, &mut offsets).await.is_some() {
+            while self.poll(&connection, &mut offsets).await.is_some() {
                 if self.client.world.chance(8) {
                     for offset in offsets.values_mut() {
                         *offset = 0;
@@ -75,99 +75,114 @@ impl CommittedReader {
     }
 
     /// Handles one Fetch; `None` when the client must reconnect.
-    async fn round(
+    async fn poll(
         &self,
         connection: &Connection,
-        offsets: &mut BTreeMap<Place, i64>,
+        offsets: &mut BTreeMap<TopicPartition, i64>,
     ) -> Option<()> {
         let world = &self.client.world;
         if world.chance(20) {
             let id = u32::try_from(world.index(usize::try_from(self.ids).unwrap_or(1))).ok()?;
             let least = self.ledger.committed_offset(id);
-            look(&self.client, &self.ledger, connection, &self.on, id, least).await?;
+            check_group_offset(
+                &self.client,
+                &self.ledger,
+                connection,
+                &self.target,
+                id,
+                least,
+            )
+            .await?;
         }
         if world.chance(20) {
             let id = u32::try_from(world.index(usize::try_from(self.ids).unwrap_or(1))).ok()?;
-            shown::compare(&self.client, &self.ledger, connection, id).await;
+            describe::compare(&self.client, &self.ledger, connection, id).await;
         }
-        let newest = |place: Place| {
+        let newest = |tp: TopicPartition| {
             let net = &self.client.net;
-            net.answers_for(connection.server, &Duty::Partition(place))
+            net.is_owner(connection.server, &Resource::Partition(tp))
         };
-        let trusted: BTreeSet<Place> = offsets.keys().copied().filter(|p| newest(*p)).collect();
+        let trusted: BTreeSet<TopicPartition> =
+            offsets.keys().copied().filter(|p| newest(*p)).collect();
         let request = fetch_request(offsets, 0, -1, 1, 200);
-        let ApiResponse::Fetch(reply) = self.client.ask(connection, request, 13).await? else {
+        let ApiResponse::Fetch(reply) = self.client.call(connection, request, 13).await? else {
             self.client.history.violation("another answer to Fetch");
             return None;
         };
-        let mut well = true;
+        let mut keep_connection = true;
         for partition in reply.topics.iter().flat_map(|topic| &topic.partitions) {
-            let place = (self.on.id, partition.partition);
-            let offset = offsets.get_mut(&place)?;
+            let tp = (self.target.id, partition.partition);
+            let offset = offsets.get_mut(&tp)?;
             match ResponseError::try_from_code(partition.error_code) {
-                None => match self.take(place, *offset, partition) {
+                None => match self.check_records(tp, *offset, partition) {
                     Ok(next) => {
                         *offset = next;
-                        if trusted.contains(&place) && newest(place) {
+                        if trusted.contains(&tp) && newest(tp) {
                             let stable = partition.last_stable_offset;
-                            self.ledger.stable(&self.client, place, stable);
+                            self.ledger.check_last_stable(&self.client, tp, stable);
                         }
                     }
                     Err(why) => self.client.history.violation(&why),
                 },
-                Some(error) if error.is_retriable() => well = false,
-                Some(ResponseError::OffsetOutOfRange) if self.client.history.trims() => {
-                    let trusted = trusted.contains(&place);
-                    self.catch_up(connection, place, offset, trusted).await?;
+                Some(error) if error.is_retriable() => keep_connection = false,
+                Some(ResponseError::OffsetOutOfRange) if self.client.history.has_retention() => {
+                    let trusted = trusted.contains(&tp);
+                    self.reset_to_log_start(connection, tp, offset, trusted)
+                        .await?;
                 }
                 Some(ResponseError::OffsetOutOfRange)
-                    if (!trusted.contains(&place) || !newest(place))
+                    if (!trusted.contains(&tp) || !newest(tp))
                         && !self.client.net.fences_reads() =>
                 {
-                    well = false;
+                    keep_connection = false;
                 }
                 Some(error) => {
-                    let what = format!("a read of {place:?} from {offset} got {error:?}");
-                    self.client.history.violation(&what);
+                    let message = format!("a read of {tp:?} from {offset} got {error:?}");
+                    self.client.history.violation(&message);
                     return None;
                 }
             }
         }
-        well.then_some(())
+        keep_connection.then_some(())
     }
 
     /// Handles OFFSET_OUT_OF_RANGE by skipping to the log start offset, which must be higher if the
     /// Fetch went to the current leader (`trusted`). `None` when the client must reconnect.
-    async fn catch_up(
+    async fn reset_to_log_start(
         &self,
         connection: &Connection,
-        place: Place,
+        tp: TopicPartition,
         offset: &mut i64,
         trusted: bool,
     ) -> Option<()> {
-        let start = self.client.earliest(connection, place).await?;
-        let duty = Duty::Partition(place);
-        let trusted = trusted && self.client.net.answers_for(connection.server, &duty);
+        let start = self.client.log_start_offset(connection, tp).await?;
+        let duty = Resource::Partition(tp);
+        let trusted = trusted && self.client.net.is_owner(connection.server, &duty);
         if trusted && start <= *offset {
-            let what =
-                format!("{place:?}: {offset} is out of range, and the log begins at {start}");
-            self.client.history.violation(&what);
+            let message =
+                format!("{tp:?}: {offset} is out of range, and the log begins at {start}");
+            self.client.history.violation(&message);
         }
         *offset = start;
         Some(())
     }
 
-    fn take(&self, place: Place, offset: i64, reply: &FetchPartitionReply) -> Result<i64, String> {
+    fn check_records(
+        &self,
+        tp: TopicPartition,
+        offset: i64,
+        reply: &FetchPartitionReply,
+    ) -> Result<i64, String> {
         let batches = read_batches(&reply.records)?;
-        let next =
-            contiguous(offset, &batches, false).map_err(|why| format!("{place:?}: {why}"))?;
+        let next = contiguous(offset, &batches, false).map_err(|why| format!("{tp:?}: {why}"))?;
         if !batches.is_empty() && next > reply.last_stable_offset {
-            return Err(format!("{place:?}: read beyond the last stable offset"));
+            return Err(format!("{tp:?}: read beyond the last stable offset"));
         }
         let aborted = reply.aborted_transactions.clone().unwrap_or_default();
         for (offset, record) in committed(&batches, &aborted) {
-            self.client.history.seen(place, offset, record);
-            self.ledger.shown(&self.client, offset, record);
+            self.client.history.seen(tp, offset, record);
+            self.ledger
+                .check_committed_record(&self.client, offset, record);
         }
         Ok(next)
     }
@@ -175,45 +190,45 @@ impl CommittedReader {
 
 /// Fetches the offset of an ID's group, which must be at least `least`. Returns whether it could be
 /// validated, or `None` when the client must reconnect.
-pub(super) async fn look(
+pub(super) async fn check_group_offset(
     client: &Client,
     ledger: &TxnLedger,
     connection: &Connection,
-    on: &Target,
+    target: &Target,
     id: u32,
     least: i64,
 ) -> Option<bool> {
     let topic = OffsetFetchRequestTopic::default()
-        .with_name(topic_name(&on.name))
+        .with_name(topic_name(&target.name))
         .with_partition_indexes(vec![0]);
     let stable = client.world.chance(50);
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(StrBytes::from_string(name(id))))
         .with_topics(Some(vec![topic]))
         .with_require_stable(stable);
-    let duty = Duty::Group(name(id));
-    let newest = || client.net.answers_for(connection.server, &duty);
+    let duty = Resource::Group(name(id));
+    let newest = || client.net.is_owner(connection.server, &duty);
     let trusted = newest();
     let request = ApiRequest::OffsetFetch(Box::new(request));
-    let ApiResponse::OffsetFetch(answer) = client.ask(connection, request, 7).await? else {
+    let ApiResponse::OffsetFetch(response) = client.call(connection, request, 7).await? else {
         client.history.violation("another answer to OffsetFetch");
         return None;
     };
-    let found = answer.topics.first().and_then(|t| t.partitions.first());
-    let found = found.filter(|_| answer.error_code == 0);
+    let found = response.topics.first().and_then(|t| t.partitions.first());
+    let found = found.filter(|_| response.error_code == 0);
     match found.map(|found| (found.error_code, found.committed_offset)) {
         Some((0, offset)) => {
-            let judged = trusted && newest();
-            if judged {
+            let checked = trusted && newest();
+            if checked {
                 ledger.offset_seen(client, id, least, offset);
             }
-            Some(judged)
+            Some(checked)
         }
-        Some((UNSTABLE, _)) if stable => Some(false),
-        _ if super::AGAIN.contains(&answer.error_code) => None,
+        Some((UNSTABLE_OFFSET_COMMIT, _)) if stable => Some(false),
+        _ if super::RETRIABLE.contains(&response.error_code) => None,
         _ => {
-            let what = format!("OffsetFetch of {id} was answered with {answer:?}");
-            client.history.violation(&what);
+            let message = format!("OffsetFetch of {id} was answered with {response:?}");
+            client.history.violation(&message);
             None
         }
     }

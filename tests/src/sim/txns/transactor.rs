@@ -21,10 +21,10 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::super::clients::{Client, Target};
-use super::super::history::{Place, RecordId};
+use super::super::history::{RecordId, TopicPartition};
 use super::super::net::Connection;
-use super::shown::Own;
-use super::{AGAIN, MARK, TxnLedger, Wish, name};
+use super::describe::ClientTxn;
+use super::{Intent, RETRIABLE, TXN_BIT, TxnLedger, name};
 use crate::raw::batch::{BatchSpec, Record};
 use crate::raw::ops::topic_name;
 
@@ -39,11 +39,11 @@ const UNKNOWN_SERVER_ERROR: i16 = -1;
 /// The last epoch that is handed out.
 const EPOCH_LAST: i16 = 32_766;
 /// The percentage of acknowledged commits that an administrator then tries to abort.
-const MEDDLES: u64 = 30;
+const ADMIN_ABORT_PERCENT: u64 = 30;
 /// The percentage of steps after which a client checks its transaction over HTTP.
-const LOOKS: u64 = 20;
+const HTTP_CHECK_PERCENT: u64 = 20;
 /// The percentage of version 1 transactions that are aborted with unacknowledged batches.
-const ABANDONS: u64 = 12;
+const ABANDON_PERCENT: u64 = 12;
 
 /// One client of one transactional id; others may have the same id.
 #[derive(Clone)]
@@ -53,7 +53,7 @@ pub(crate) struct Transactor {
     /// Number of the transactional id.
     pub(crate) id: u32,
     /// Topic of its records and its group's offsets.
-    pub(crate) on: Target,
+    pub(crate) target: Target,
     /// The number of transactions to begin.
     pub(crate) total: u32,
     /// `transaction.timeout.ms`.
@@ -69,13 +69,13 @@ struct Session {
     producer: (i64, i16),
     /// Whether it uses transaction protocol version 2, where every transaction bumps the epoch.
     tv2: bool,
-    next: BTreeMap<Place, i32>,
+    next: BTreeMap<TopicPartition, i32>,
     /// Partitions whose next sequence number belongs to an aborted batch.
-    reused: BTreeSet<Place>,
+    reused: BTreeSet<TopicPartition>,
     /// A batch got UNKNOWN_PRODUCER_ID: the client must abort and raise its epoch.
     must_bump: bool,
     /// First offsets of the open transaction, as they were acknowledged.
-    acked: BTreeMap<Place, i64>,
+    acked: BTreeMap<TopicPartition, i64>,
     /// Whether the offset of the group is staged in it.
     offset: bool,
     /// As in real clients, the leader and the coordinator have separate connections.
@@ -101,7 +101,7 @@ impl Transactor {
             let mut session = self.session().await;
             while left > 0 {
                 left -= 1;
-                self.client.history.moved();
+                self.client.history.record_progress();
                 if self.transaction(&mut session).await.is_err() {
                     // Give the session that fenced this one time to work.
                     self.client.pause(0, 200).await;
@@ -125,20 +125,20 @@ impl Transactor {
     }
 
     /// Retries a request until the response is not retriable, switching brokers after each attempt.
-    async fn ask<R>(
+    async fn call_with_retry<R>(
         &self,
         api: &str,
         session: &mut Session,
         request: impl Fn(&Session) -> (ApiRequest, i16),
-        answer: impl Fn(ApiResponse) -> Option<(i16, R)>,
+        extract: impl Fn(ApiResponse) -> Option<(i16, R)>,
     ) -> (i16, R) {
         loop {
             let (request, version) = request(session);
             let found = self
                 .client
-                .ask(session.connection(api), request, version)
+                .call(session.connection(api), request, version)
                 .await;
-            let found = found.map(&answer);
+            let found = found.map(&extract);
             let code = found
                 .as_ref()
                 .map(|found| found.as_ref().map(|found| found.0));
@@ -149,7 +149,7 @@ impl Transactor {
             );
             self.client.world.note(&note);
             match found {
-                Some(Some((code, _))) if is_again(code) => self.client.pause(1, 40).await,
+                Some(Some((code, _))) if is_retriable(code) => self.client.pause(1, 40).await,
                 Some(Some(found)) => return found,
                 Some(None) => self
                     .client
@@ -180,8 +180,8 @@ impl Transactor {
                 session.producer = producer;
                 return session;
             }
-            let what = format!("InitProducerId of {} was answered with {code}", self.id);
-            self.client.history.violation(&what);
+            let message = format!("InitProducerId of {} was answered with {code}", self.id);
+            self.client.history.violation(&message);
             self.client.pause(10, 50).await;
         }
     }
@@ -197,13 +197,14 @@ impl Transactor {
             let request = Box::new(request.clone());
             (ApiRequest::InitProducerId(request), version)
         };
-        let answer = |answer| match answer {
+        let extract = |extract| match extract {
             ApiResponse::InitProducerId(a) => {
                 Some((a.error_code, (a.producer_id.0, a.producer_epoch)))
             }
             _ => None,
         };
-        self.ask("InitProducerId", session, request, answer).await
+        self.call_with_retry("InitProducerId", session, request, extract)
+            .await
     }
 
     /// Runs one transaction: records, perhaps an offset commit, and usually EndTxn.
@@ -212,28 +213,28 @@ impl Transactor {
         (session.acked, session.offset) = (BTreeMap::new(), false);
         let world = &self.client.world;
         world.note(&format!("txn {number} of {:?} begins", session.producer));
-        if !session.tv2 && world.chance(ABANDONS) {
+        if !session.tv2 && world.chance(ABANDON_PERCENT) {
             return self.abandon(session, number).await;
         }
-        let mut whole = true;
+        let mut may_commit = true;
         let batches = world.small(5);
         for _ in 0..batches {
-            let place = (self.on.id, world.small(self.on.partitions));
+            let tp = (self.target.id, world.small(self.target.partitions));
             if !session.tv2 {
-                self.add_partition(session, place).await?;
+                self.add_partition(session, tp).await?;
             }
-            self.produce(session, number, place).await?;
-            self.look(session, session.producer, None).await;
+            self.produce(session, number, tp).await?;
+            self.check_over_http(session, session.producer, None).await;
             self.think().await;
             if session.must_bump || world.chance(4) {
-                whole = false;
+                may_commit = false;
                 break;
             }
         }
         let with_offset = batches == 0 || world.chance(40);
-        if with_offset && whole {
-            self.offset(session, number).await?;
-            self.look(session, session.producer, None).await;
+        if with_offset && may_commit {
+            self.send_offset(session, number).await?;
+            self.check_over_http(session, session.producer, None).await;
             self.think().await;
         }
         match world.below(100) {
@@ -242,8 +243,8 @@ impl Transactor {
                 self.client.pause(0, 300).await;
                 Err(Fenced)
             }
-            12..85 if whole => self.end(session, number, Wish::Commit).await,
-            _ => self.end(session, number, Wish::Abort).await,
+            12..85 if may_commit => self.end(session, number, Intent::Commit).await,
+            _ => self.end(session, number, Intent::Abort).await,
         }
     }
 
@@ -251,23 +252,23 @@ impl Transactor {
     /// sequence numbers to the next records.
     async fn abandon(&self, session: &mut Session, number: u32) -> Result<(), Fenced> {
         let world = &self.client.world;
-        let place = (self.on.id, world.small(self.on.partitions));
-        self.add_partition(session, place).await?;
-        let first = session.next.get(&place).copied().unwrap_or(0);
+        let tp = (self.target.id, world.small(self.target.partitions));
+        self.add_partition(session, tp).await?;
+        let first = session.next.get(&tp).copied().unwrap_or(0);
         for _ in 0..=world.small(3) {
-            self.produce(session, number, place).await?;
+            self.produce(session, number, tp).await?;
         }
-        session.next.insert(place, first);
-        session.reused.insert(place);
-        self.end(session, number, Wish::Abort).await
+        session.next.insert(tp, first);
+        session.reused.insert(tp);
+        self.end(session, number, Intent::Abort).await
     }
 
     /// Sometimes checks the transaction's HTTP description against what this client knows.
-    async fn look(&self, session: &Session, records: (i64, i16), ended: Option<Wish>) {
-        if !self.client.world.chance(LOOKS) {
+    async fn check_over_http(&self, session: &Session, records: (i64, i16), ended: Option<Intent>) {
+        if !self.client.world.chance(HTTP_CHECK_PERCENT) {
             return;
         }
-        let own = Own {
+        let own = ClientTxn {
             id: self.id,
             records,
             session: session.producer,
@@ -275,18 +276,18 @@ impl Transactor {
             offset: session.offset,
             ended,
         };
-        own.look(&self.client, &self.ledger, &self.on).await;
+        own.check(&self.client, &self.ledger, &self.target).await;
     }
 
     /// An administrator mistakes a committed transaction for a hanging one, and tries to abort it.
     /// That must be rejected or have no effect. Runs only when markers may still be queued.
-    async fn meddle(&self, session: &Session, records: (i64, i16)) {
-        if !self.ledger.queues || !self.client.world.chance(MEDDLES) {
+    async fn try_admin_abort(&self, session: &Session, records: (i64, i16)) {
+        if !self.ledger.queues_markers || !self.client.world.chance(ADMIN_ABORT_PERCENT) {
             return;
         }
         let topic = WritableTxnMarkerTopic::default()
-            .with_name(topic_name(&self.on.name))
-            .with_partition_indexes(session.acked.keys().map(|place| place.1).collect());
+            .with_name(topic_name(&self.target.name))
+            .with_partition_indexes(session.acked.keys().map(|tp| tp.1).collect());
         let marker = WritableTxnMarker::default()
             .with_producer_id(ProducerId(records.0))
             .with_producer_epoch(records.1)
@@ -294,28 +295,28 @@ impl Transactor {
             .with_topics(vec![topic]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
         let request = ApiRequest::WriteTxnMarkers(Box::new(request));
-        let answer = self.client.ask(&session.leader, request, 1).await;
-        let note = format!("{records:?} of {} is to be aborted: {answer:?}", self.id);
+        let response = self.client.call(&session.leader, request, 1).await;
+        let note = format!("{records:?} of {} is to be aborted: {response:?}", self.id);
         self.client.world.note(&note);
     }
 
     /// Ends the session on any error code, and reports a violation unless the code means fencing.
-    fn judge(&self, api: &str, code: i16) -> Result<(), Fenced> {
+    fn check_code(&self, api: &str, code: i16) -> Result<(), Fenced> {
         if code == 0 {
             return Ok(());
         }
         if !FENCED.contains(&code) {
-            let what = format!("{api} of {} was answered with {code}", self.id);
-            self.client.history.violation(&what);
+            let message = format!("{api} of {} was answered with {code}", self.id);
+            self.client.history.violation(&message);
         }
         Err(Fenced)
     }
 
-    async fn add_partition(&self, session: &mut Session, place: Place) -> Result<(), Fenced> {
+    async fn add_partition(&self, session: &mut Session, tp: TopicPartition) -> Result<(), Fenced> {
         let request = |session: &Session| {
             let topic = AddPartitionsToTxnTopic::default()
-                .with_name(topic_name(&self.on.name))
-                .with_partitions(vec![place.1]);
+                .with_name(topic_name(&self.target.name))
+                .with_partitions(vec![tp.1]);
             let request = AddPartitionsToTxnRequest::default()
                 .with_v3_and_below_transactional_id(self.transactional_id())
                 .with_v3_and_below_producer_id(ProducerId(session.producer.0))
@@ -323,33 +324,33 @@ impl Transactor {
                 .with_v3_and_below_topics(vec![topic]);
             (ApiRequest::AddPartitionsToTxn(Box::new(request)), 3)
         };
-        let answer = |answer| match answer {
-            ApiResponse::AddPartitionsToTxn(answer) => {
-                let topic = answer.results_by_topic_v3_and_below.first();
+        let extract = |extract| match extract {
+            ApiResponse::AddPartitionsToTxn(response) => {
+                let topic = response.results_by_topic_v3_and_below.first();
                 let partition = topic.and_then(|topic| topic.results_by_partition.first());
                 partition.map(|partition| (partition.partition_error_code, ()))
             }
             _ => None,
         };
         let (code, ()) = self
-            .ask("AddPartitionsToTxn", session, request, answer)
+            .call_with_retry("AddPartitionsToTxn", session, request, extract)
             .await;
-        self.judge("AddPartitionsToTxn", code)
+        self.check_code("AddPartitionsToTxn", code)
     }
 
     async fn produce(
         &self,
         session: &mut Session,
         number: u32,
-        place: Place,
+        tp: TopicPartition,
     ) -> Result<(), Fenced> {
         let world = &self.client.world;
         let count = 1 + world.small(3);
-        let base = *session.next.entry(place).or_insert(0);
+        let base = *session.next.entry(tp).or_insert(0);
         // Records carry the producer's sequence numbers, which only increase within a transaction.
         let record = |n: i32| RecordId {
-            session: MARK | number,
-            place,
+            session: TXN_BIT | number,
+            tp,
             sequence: base + n,
         };
         let records: Vec<RecordId> = (0..count).map(record).collect();
@@ -368,13 +369,13 @@ impl Transactor {
         let (by_id, tv2) = (world.chance(50), session.tv2);
         let request = |_: &Session| {
             let data = PartitionProduceData::default()
-                .with_index(place.1)
+                .with_index(tp.1)
                 .with_records(Some(bytes.clone()));
             let topic = TopicProduceData::default().with_partition_data(vec![data]);
             let (topic, version) = match (tv2, by_id) {
-                (true, true) => (topic.with_topic_id(self.on.id), 13),
-                (true, false) => (topic.with_name(topic_name(&self.on.name)), 12),
-                (false, _) => (topic.with_name(topic_name(&self.on.name)), 11),
+                (true, true) => (topic.with_topic_id(self.target.id), 13),
+                (true, false) => (topic.with_name(topic_name(&self.target.name)), 12),
+                (false, _) => (topic.with_name(topic_name(&self.target.name)), 11),
             };
             let request = ProduceRequest::default()
                 .with_transactional_id(Some(self.transactional_id()))
@@ -383,31 +384,33 @@ impl Transactor {
                 .with_topic_data(vec![topic]);
             (ApiRequest::Produce(Box::new(request)), version)
         };
-        let answer = |answer| match answer {
-            ApiResponse::Produce(answer) => {
-                let topic = answer.responses.first();
+        let extract = |extract| match extract {
+            ApiResponse::Produce(response) => {
+                let topic = response.responses.first();
                 let partition = topic.and_then(|topic| topic.partition_responses.first());
                 partition.map(|partition| (partition.error_code, partition.base_offset))
             }
             _ => None,
         };
-        let (code, offset) = self.ask("Produce", session, request, answer).await;
-        if code == UNKNOWN_PRODUCER_ID && session.reused.contains(&place) {
+        let (code, offset) = self
+            .call_with_retry("Produce", session, request, extract)
+            .await;
+        if code == UNKNOWN_PRODUCER_ID && session.reused.contains(&tp) {
             session.must_bump = true;
             return Ok(());
         }
-        self.judge("Produce", code)?;
-        session.next.insert(place, base + count);
-        session.acked.entry(place).or_insert(offset);
+        self.check_code("Produce", code)?;
+        session.next.insert(tp, base + count);
+        session.acked.entry(tp).or_insert(offset);
         for (offset, record) in (offset..).zip(&records) {
-            self.client.history.seen(place, offset, *record);
+            self.client.history.seen(tp, offset, *record);
         }
         self.ledger.change(number, |txn| txn.acked.extend(records));
         Ok(())
     }
 
     /// The group's offset becomes this transaction's number, if it commits.
-    async fn offset(&self, session: &mut Session, number: u32) -> Result<(), Fenced> {
+    async fn send_offset(&self, session: &mut Session, number: u32) -> Result<(), Fenced> {
         let group = GroupId(StrBytes::from_string(name(self.id)));
         if !session.tv2 {
             let request = |session: &Session| {
@@ -418,12 +421,14 @@ impl Transactor {
                     .with_group_id(group.clone());
                 (ApiRequest::AddOffsetsToTxn(Box::new(request)), 3)
             };
-            let answer = |answer| match answer {
-                ApiResponse::AddOffsetsToTxn(answer) => Some((answer.error_code, ())),
+            let extract = |extract| match extract {
+                ApiResponse::AddOffsetsToTxn(response) => Some((response.error_code, ())),
                 _ => None,
             };
-            let (code, ()) = self.ask("AddOffsetsToTxn", session, request, answer).await;
-            self.judge("AddOffsetsToTxn", code)?;
+            let (code, ()) = self
+                .call_with_retry("AddOffsetsToTxn", session, request, extract)
+                .await;
+            self.check_code("AddOffsetsToTxn", code)?;
         }
         let request = |session: &Session| {
             let partition = TxnOffsetCommitRequestPartition::default()
@@ -431,7 +436,7 @@ impl Transactor {
                 .with_committed_leader_epoch(-1)
                 .with_committed_metadata(Some(StrBytes::default()));
             let topic = TxnOffsetCommitRequestTopic::default()
-                .with_name(topic_name(&self.on.name))
+                .with_name(topic_name(&self.target.name))
                 .with_partitions(vec![partition]);
             let request = TxnOffsetCommitRequest::default()
                 .with_transactional_id(self.transactional_id())
@@ -442,54 +447,58 @@ impl Transactor {
             let version = if session.tv2 { 5 } else { 3 };
             (ApiRequest::TxnOffsetCommit(Box::new(request)), version)
         };
-        let answer = |answer| match answer {
-            ApiResponse::TxnOffsetCommit(answer) => {
-                let topic = answer.topics.first();
+        let extract = |extract| match extract {
+            ApiResponse::TxnOffsetCommit(response) => {
+                let topic = response.topics.first();
                 let partition = topic.and_then(|topic| topic.partitions.first());
                 partition.map(|partition| (partition.error_code, ()))
             }
             _ => None,
         };
-        let (code, ()) = self.ask("TxnOffsetCommit", session, request, answer).await;
-        self.judge("TxnOffsetCommit", code)?;
+        let (code, ()) = self
+            .call_with_retry("TxnOffsetCommit", session, request, extract)
+            .await;
+        self.check_code("TxnOffsetCommit", code)?;
         session.offset = true;
-        self.ledger.change(number, |txn| txn.offset = true);
+        self.ledger.change(number, |txn| txn.offset_acked = true);
         Ok(())
     }
 
-    async fn end(&self, session: &mut Session, number: u32, wish: Wish) -> Result<(), Fenced> {
-        self.ledger.change(number, |txn| txn.wish = wish);
+    async fn end(&self, session: &mut Session, number: u32, intent: Intent) -> Result<(), Fenced> {
+        self.ledger.change(number, |txn| txn.intent = intent);
         let request = |session: &Session| {
             let request = EndTxnRequest::default()
                 .with_transactional_id(self.transactional_id())
                 .with_producer_id(ProducerId(session.producer.0))
                 .with_producer_epoch(session.producer.1)
-                .with_committed(wish == Wish::Commit);
+                .with_committed(intent == Intent::Commit);
             let version = if session.tv2 { 5 } else { 3 };
             (ApiRequest::EndTxn(Box::new(request)), version)
         };
-        let answer = |answer| match answer {
+        let extract = |extract| match extract {
             ApiResponse::EndTxn(a) => Some((a.error_code, (a.producer_id.0, a.producer_epoch))),
             _ => None,
         };
-        let (code, producer) = self.ask("EndTxn", session, request, answer).await;
+        let (code, producer) = self
+            .call_with_retry("EndTxn", session, request, extract)
+            .await;
         let world = &self.client.world;
-        world.note(&format!("txn {number} {wish:?}: {code} {producer:?}"));
+        world.note(&format!("txn {number} {intent:?}: {code} {producer:?}"));
         if code == INVALID_TXN_STATE {
             // The transaction timed out or was empty. It must never be committed.
-            self.ledger.change(number, |txn| txn.refused = true);
+            self.ledger.change(number, |txn| txn.end_rejected = true);
         }
-        self.judge("EndTxn", code)?;
-        self.ledger.change(number, |txn| txn.answered = true);
+        self.check_code("EndTxn", code)?;
+        self.ledger.change(number, |txn| txn.end_acked = true);
         let records = session.producer;
         if session.tv2 {
             self.ledger.rotated(&self.client, self.id, producer.0);
             session.producer = producer;
             session.next.clear();
         }
-        self.look(session, records, Some(wish)).await;
-        if wish == Wish::Commit {
-            self.meddle(session, records).await;
+        self.check_over_http(session, records, Some(intent)).await;
+        if intent == Intent::Commit {
+            self.try_admin_abort(session, records).await;
         }
         if session.must_bump || (!session.tv2 && world.chance(20)) {
             // Bump the epoch, as a producer does after losing track of its sequences (KIP-360).
@@ -499,7 +508,7 @@ impl Transactor {
                 // The response that carried the last epoch was lost. Kafka returns the same error.
                 return Err(Fenced);
             }
-            self.judge("InitProducerId of a session", code)?;
+            self.check_code("InitProducerId of a session", code)?;
             self.ledger.rotated(&self.client, self.id, producer.0);
             session.producer = producer;
             session.next.clear();
@@ -510,7 +519,7 @@ impl Transactor {
     }
 }
 
-fn is_again(code: i16) -> bool {
+fn is_retriable(code: i16) -> bool {
     let retriable = ResponseError::try_from_code(code).is_some_and(|error| error.is_retriable());
-    AGAIN.contains(&code) || retriable
+    RETRIABLE.contains(&code) || retriable
 }

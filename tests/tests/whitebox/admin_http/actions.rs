@@ -14,13 +14,13 @@ use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 use tests::raw::RawClient;
 
-use super::kit::{Site, ask};
+use super::kit::{TestBroker, http_request};
 
 const LSO: &str = "/api/v1/topics/orders/partitions/0/lso";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_abort_moves_the_last_stable_offset_and_leaves_a_trace() {
-    let site = Site::start().await;
+async fn abort_advances_the_last_stable_offset_and_is_audited() {
+    let site = TestBroker::start().await;
     site.create("orders").await;
     let session = site.open("tx", "orders").await;
     let group: Arc<str> = "readers".into();
@@ -42,12 +42,12 @@ async fn an_abort_moves_the_last_stable_offset_and_leaves_a_trace() {
         leader_epoch: None,
         metadata: "".into(),
     };
-    let nobody = Caller {
+    let simple_consumer = Caller {
         member_id: "",
         instance_id: None,
     };
     let offsets = site.0.broker().offsets();
-    let staged = offsets.stage("readers", nobody, -1, &txn, vec![offset]);
+    let staged = offsets.stage("readers", simple_consumer, -1, &txn, vec![offset]);
     staged.unwrap().unwrap().durable().await.unwrap();
     let staged = site.json("/api/v1/groups/readers/offsets").await;
     assert_eq!(staged["pending"][0]["offsets"][0]["offset"], 2);
@@ -123,7 +123,7 @@ async fn an_abort_moves_the_last_stable_offset_and_leaves_a_trace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn held_markers_keep_a_commit_prepared_until_they_are_released() {
-    let site = Site::start().await;
+    let site = TestBroker::start().await;
     site.create("orders").await;
     site.create("others").await;
     let added = site
@@ -148,7 +148,7 @@ async fn held_markers_keep_a_commit_prepared_until_they_are_released() {
         tokio::spawn(async move { txns.end_txn("held", &commit).await })
     };
     let fired = |faults: &Value| faults["faults"][0]["fired"].as_u64() > Some(0);
-    site.until("/api/v1/faults", fired).await;
+    site.poll_until("/api/v1/faults", fired).await;
     let one = site.json("/api/v1/transactions/held").await;
     assert_eq!(
         (&one["state"], &one["next"]["action"]),
@@ -163,11 +163,11 @@ async fn held_markers_keep_a_commit_prepared_until_they_are_released() {
     assert_eq!(one["next"]["text"], why);
     let summary = lso["summary"].as_str().unwrap();
     assert!(summary.ends_with(&format!(". {why}")), "{summary}");
-    let refused = site
+    let rejected = site
         .post("/api/v1/transactions/held/abort", r#"{"reason":"x"}"#)
         .await;
     assert_eq!(
-        (refused.status, &refused.json()["kafkaErrorCode"]),
+        (rejected.status, &rejected.json()["kafkaErrorCode"]),
         (409, &json!(51))
     );
     // A marker write waits for some time before it fails.
@@ -182,7 +182,7 @@ async fn held_markers_keep_a_commit_prepared_until_they_are_released() {
     }
     assert_eq!(left["reason"], "an injected fault is holding the markers");
     assert_eq!(left["transactionalId"], "held");
-    let released = ask(
+    let released = http_request(
         &site.0.addresses().admin,
         "DELETE",
         "/api/v1/faults/1",
@@ -191,7 +191,7 @@ async fn held_markers_keep_a_commit_prepared_until_they_are_released() {
     .await;
     assert_eq!(released.status, 204);
     let done = |one: &Value| one["state"] == "CompleteCommit";
-    site.until("/api/v1/transactions/held", done).await;
+    site.poll_until("/api/v1/transactions/held", done).await;
     assert_eq!(site.json(LSO).await["lastStableOffset"], 4);
     // EndTxn either succeeds or gets a retriable error. It never fails permanently.
     let ended = ending.await.unwrap();
@@ -205,8 +205,8 @@ async fn held_markers_keep_a_commit_prepared_until_they_are_released() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_wire_and_http_say_the_same() {
-    let site = Site::start().await;
+async fn kafka_and_http_apis_report_the_same_transactions() {
+    let site = TestBroker::start().await;
     for (id, topic) in [("open", "a"), ("aborted", "b"), ("prepared", "c")] {
         site.create(topic).await;
         site.open(id, topic).await;
@@ -280,14 +280,14 @@ async fn the_wire_and_http_say_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_reaper_runs_when_it_is_asked() {
+async fn reaper_runs_on_request() {
     let builder = Gateway::builder().ephemeral();
     let key = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
     let started = builder.set(key, "2000000000").start().await.unwrap();
-    let site = Site(started).loaded().await;
+    let site = TestBroker(started).loaded().await;
     site.create("orders").await;
     site.open_for("tx", "orders", 1).await;
-    site.until("/api/v1/transactions?overdue=true", |list| {
+    site.poll_until("/api/v1/transactions?overdue=true", |list| {
         list["matched"] == 1
     })
     .await;
@@ -304,7 +304,7 @@ async fn the_reaper_runs_when_it_is_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_address_needs_a_token() {
+async fn non_loopback_address_requires_a_token() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     let start = async |listen: &str| {
@@ -327,12 +327,15 @@ async fn another_address_needs_a_token() {
         assert!(token.is_empty() || !error.contains(token), "{error}");
     }
     std::fs::write(&file, "0123456789abcdef\n").unwrap();
-    let site = Site(start("0.0.0.0:0").await.unwrap());
+    let site = TestBroker(start("0.0.0.0:0").await.unwrap());
     let address = site.0.addresses().admin.replace("0.0.0.0", "127.0.0.1");
-    assert_eq!(ask(&address, "GET", "/readyz", None).await.status, 200);
-    let refused = ask(&address, "GET", "/api/v1/transactions", None).await;
-    assert_eq!(refused.status, 401);
-    assert_eq!(refused.headers["content-type"], "application/problem+json");
+    assert_eq!(
+        http_request(&address, "GET", "/readyz", None).await.status,
+        200
+    );
+    let rejected = http_request(&address, "GET", "/api/v1/transactions", None).await;
+    assert_eq!(rejected.status, 401);
+    assert_eq!(rejected.headers["content-type"], "application/problem+json");
     let token = [("Authorization", "Bearer 0123456789abcdef")];
     let call = move || blackbox::http::call(&address, "GET", "/api/v1/transactions", None, &token);
     let allowed = tokio::task::spawn_blocking(call).await.unwrap().unwrap();

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use blackbox::http::{self, Response};
-use coordinator::machine::txn::{AddClass, InitProducerId, Named, Session};
+use coordinator::machine::txn::{AddClass, InitProducerId, RequestedPartition, Session};
 use gateway::Gateway;
 use gateway::admitted::Admitted;
 use gateway::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
@@ -17,7 +17,12 @@ use tests::raw::batch::{BatchSpec, Record};
 use tests::raw::ops;
 
 /// Sends a request without blocking the runtime that serves it. A body is sent as JSON.
-pub(crate) async fn ask(address: &str, method: &str, path: &str, body: Option<&str>) -> Response {
+pub(crate) async fn http_request(
+    address: &str,
+    method: &str,
+    path: &str,
+    body: Option<&str>,
+) -> Response {
     let [address, method, path] = [address, method, path].map(str::to_owned);
     let body = body.map(str::to_owned);
     let call = move || http::call(&address, &method, &path, body.as_deref(), &[]);
@@ -25,9 +30,9 @@ pub(crate) async fn ask(address: &str, method: &str, path: &str, body: Option<&s
 }
 
 /// A running broker, with helpers for its admin API.
-pub(crate) struct Site(pub(crate) Gateway);
+pub(crate) struct TestBroker(pub(crate) Gateway);
 
-impl Site {
+impl TestBroker {
     pub(crate) async fn start() -> Self {
         let builder = Gateway::builder().ephemeral().set("enable.faults", "true");
         Self(builder.start().await.unwrap()).loaded().await
@@ -35,34 +40,34 @@ impl Site {
 
     /// Waits until all transaction slots and group slots are loaded.
     pub(crate) async fn loaded(self) -> Self {
-        let mut pace = tokio::time::interval(Duration::from_millis(20));
+        let mut ticker = tokio::time::interval(Duration::from_millis(20));
         let broker = self.0.broker();
         while broker.txns().slots_loading() > 0 || broker.offsets().is_loading() {
-            pace.tick().await;
+            ticker.tick().await;
         }
         self
     }
 
     pub(crate) async fn get(&self, path: &str) -> Response {
-        ask(&self.0.addresses().admin, "GET", path, None).await
+        http_request(&self.0.addresses().admin, "GET", path, None).await
     }
 
     pub(crate) async fn json(&self, path: &str) -> Value {
-        let answer = self.get(path).await;
-        assert_eq!(answer.status, 200, "{path}: {answer:?}");
-        answer.json()
+        let response = self.get(path).await;
+        assert_eq!(response.status, 200, "{path}: {response:?}");
+        response.json()
     }
 
     pub(crate) async fn post(&self, path: &str, body: &str) -> Response {
-        ask(&self.0.addresses().admin, "POST", path, Some(body)).await
+        http_request(&self.0.addresses().admin, "POST", path, Some(body)).await
     }
 
     /// Polls `path` until the response satisfies `wanted`.
-    pub(crate) async fn until(&self, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        let mut pace = tokio::time::interval(Duration::from_millis(20));
+    pub(crate) async fn poll_until(&self, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+        let mut ticker = tokio::time::interval(Duration::from_millis(20));
         let mut last = Value::Null;
         for _ in 0..3000 {
-            pace.tick().await;
+            ticker.tick().await;
             last = self.json(path).await;
             if wanted(&last) {
                 return last;
@@ -110,7 +115,7 @@ impl Site {
         let session = self.init_for(id, timeout_ms).await;
         let broker = self.0.broker();
         let name = StrBytes::from_string(topic.to_owned());
-        let named = Named {
+        let named = RequestedPartition {
             topic: topic.into(),
             topic_id: Some(broker.topic_by_name(&name).unwrap().id),
             partition: 0,
@@ -126,9 +131,9 @@ impl Site {
     /// Produces three records and returns the error code. Retries on `NOT_ENOUGH_REPLICAS (19)`,
     /// which a slow verification causes.
     pub(crate) async fn produce(&self, id: &str, session: Session, topic: &str) -> i16 {
-        let mut pace = tokio::time::interval(Duration::from_millis(50));
+        let mut ticker = tokio::time::interval(Duration::from_millis(50));
         for _ in 0..600 {
-            pace.tick().await;
+            ticker.tick().await;
             let code = self.produce_once(id, session, topic).await;
             if code != 19 {
                 return code;
@@ -166,10 +171,10 @@ impl Site {
         };
         let request = ApiRequest::Produce(Box::new(request));
         let staged = broker.call(&context, request).await;
-        let Staged::Later(answer) = staged else {
+        let Staged::Later(pending) = staged else {
             panic!("{staged:?}");
         };
-        let ApiResponse::Produce(response) = answer.await else {
+        let ApiResponse::Produce(response) = pending.await else {
             panic!("another answer");
         };
         response.responses[0].partition_responses[0].error_code

@@ -3,5 +3,5 @@
 mod actions;
 pub(crate) mod kit;
 mod reading;
-mod three_ways;
+mod tools_agree;
 mod wire;

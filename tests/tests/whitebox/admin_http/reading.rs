@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use coordinator::slot_hash::fnv1a32;
-use coordinator::volume::layout::Place;
+use coordinator::volume::layout::StateFile;
 use gateway::Gateway;
 use serde_json::json;
 use store_adapter::volume::{MemoryVolume, Volume};
 
-use super::kit::Site;
+use super::kit::TestBroker;
 
 /// A transactional ID that needs escaping in URLs and HTML, and its percent-encoded form.
 const HOSTILE: (&str, &str) = (
@@ -17,8 +17,8 @@ const HOSTILE: (&str, &str) = (
 );
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_transaction_is_seen_everywhere() {
-    let site = Site::start().await;
+async fn open_transaction_appears_in_every_endpoint() {
+    let site = TestBroker::start().await;
     site.create("orders").await;
     let session = site.open(HOSTILE.0, "orders").await;
     site.init("idle").await;
@@ -76,39 +76,39 @@ async fn an_open_transaction_is_seen_everywhere() {
     assert!(site.0.shutdown().await);
 }
 
-async fn on(volume: &MemoryVolume, dir: &tempfile::TempDir) -> Site {
+async fn start_on(volume: &MemoryVolume, dir: &tempfile::TempDir) -> TestBroker {
     let builder = Gateway::builder().free_ports().data_dir(dir.path());
     let started = builder.volume(Arc::new(volume.clone())).start().await;
-    Site(started.unwrap()).loaded().await
+    TestBroker(started.unwrap()).loaded().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_slot_is_named_and_the_others_are_shown() {
+async fn corrupt_slot_is_reported_and_other_slots_are_listed() {
     let (volume, dir) = (MemoryVolume::new(), tempfile::tempdir().unwrap());
-    let site = on(&volume, &dir).await;
+    let site = start_on(&volume, &dir).await;
     // Their slots are 9 and 48.
     for id in ["tx-commit", "tx-abort"] {
         site.init(id).await;
     }
     assert!(site.0.shutdown().await);
-    let path = Place::TxnSlot(9).path();
+    let path = StateFile::TxnSlot(9).path();
     let file = volume.open_write(&path).await.unwrap();
     file.write_at(0, &[bytes::Bytes::from_static(b"\0\0")])
         .await
         .unwrap();
-    let site = on(&volume, &dir).await;
+    let site = start_on(&volume, &dir).await;
     let list = site.json("/api/v1/transactions").await;
     assert_eq!(
         list["missingSlots"],
         json!([{"slot": 9, "state": "damaged"}])
     );
     assert_eq!(list["transactions"][0]["transactionalId"], "tx-abort");
-    let answer = site.get("/api/v1/transactions/tx-commit").await;
+    let response = site.get("/api/v1/transactions/tx-commit").await;
     assert_eq!(
-        (answer.status, &answer.json()["kafkaErrorCode"]),
+        (response.status, &response.json()["kafkaErrorCode"]),
         (503, &json!(15))
     );
-    assert_eq!(answer.headers["retry-after"], "1");
+    assert_eq!(response.headers["retry-after"], "1");
     // The history is stored separately from the slot, and survives the restart.
     let history = site.json("/api/v1/transactions/tx-commit/history").await;
     assert_eq!(history["transitions"][0]["cause"], "client");

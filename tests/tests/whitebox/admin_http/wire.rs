@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 use tests::raw::batch::{BatchSpec, Record};
 use tests::raw::{RawClient, group, ops};
 
-use super::kit::{Site, ask};
+use super::kit::{TestBroker, http_request};
 
 const TOPIC: &str = "orders";
 
 /// The partition's end offset at the given isolation level.
-async fn end(client: &mut RawClient, isolation: i8) -> i64 {
+async fn end_offset(client: &mut RawClient, isolation: i8) -> i64 {
     let partition = ListOffsetsPartition::default()
         .with_partition_index(0)
         .with_current_leader_epoch(-1)
@@ -23,19 +23,19 @@ async fn end(client: &mut RawClient, isolation: i8) -> i64 {
         .with_replica_id((-1).into())
         .with_isolation_level(isolation)
         .with_topics(vec![topic]);
-    let answer = client.call(&request, 7).await.unwrap();
-    let partition = &answer.topics[0].partitions[0];
+    let response = client.call(&request, 7).await.unwrap();
+    let partition = &response.topics[0].partitions[0];
     assert_eq!(partition.error_code, 0);
     partition.offset
 }
 
 /// Asserts that both APIs agree on the high watermark, last stable offset and group lag. Returns
 /// the response of the `lso` endpoint.
-async fn ends_agree(site: &Site, client: &mut RawClient) -> Value {
+async fn assert_offsets_agree(site: &TestBroker, client: &mut RawClient) -> Value {
     let lso = site.json("/api/v1/topics/orders/partitions/0/lso").await;
-    let (high, stable) = (end(client, 0).await, end(client, 1).await);
-    let said = (&lso["highWatermark"], &lso["lastStableOffset"]);
-    assert_eq!(said, (&json!(high), &json!(stable)));
+    let (high, stable) = (end_offset(client, 0).await, end_offset(client, 1).await);
+    let reported = (&lso["highWatermark"], &lso["lastStableOffset"]);
+    assert_eq!(reported, (&json!(high), &json!(stable)));
     assert_eq!(lso["heldBack"], high - stable);
     let committed = group::committed(client, "readers", TOPIC, 1).await.unwrap()[0];
     let group = site.json("/api/v1/groups/readers/offsets").await;
@@ -54,8 +54,8 @@ async fn ends_agree(site: &Site, client: &mut RawClient) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ends_lags_ids_and_fences_are_those_of_the_wire() {
-    let site = Site::start().await;
+async fn offsets_lags_ids_and_fences_match_the_kafka_api() {
+    let site = TestBroker::start().await;
     let address = site.0.addresses().kafka.clone();
     let mut client = RawClient::connect(&address).await.unwrap();
     site.create(TOPIC).await;
@@ -70,11 +70,11 @@ async fn ends_lags_ids_and_fences_are_those_of_the_wire() {
         .unwrap();
     let commit = group::commit(&mut client, "readers", ("", -1), TOPIC, &[(0, 1)]);
     commit.await.unwrap();
-    let lso = ends_agree(&site, &mut client).await;
+    let lso = assert_offsets_agree(&site, &mut client).await;
     assert_eq!(lso["highWatermark"], 2);
 
     let session = site.open("tx", TOPIC).await;
-    let lso = ends_agree(&site, &mut client).await;
+    let lso = assert_offsets_agree(&site, &mut client).await;
     assert_eq!(
         (&lso["heldBack"], &lso["openCount"]),
         (&json!(3), &json!(1))
@@ -92,9 +92,9 @@ async fn ends_lags_ids_and_fences_are_those_of_the_wire() {
 
     let path = "/api/v1/transactions/tx/abort";
     let admin = &site.0.addresses().admin;
-    let done = ask(admin, "POST", path, Some(r#"{"reason":"x"}"#)).await;
+    let done = http_request(admin, "POST", path, Some(r#"{"reason":"x"}"#)).await;
     assert_eq!(done.json()["outcome"], "aborted");
-    let lso = ends_agree(&site, &mut client).await;
+    let lso = assert_offsets_agree(&site, &mut client).await;
     assert_eq!(
         (&lso["heldBack"], &lso["highWatermark"]),
         (&json!(0), &json!(6))

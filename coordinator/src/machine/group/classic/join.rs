@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use super::TimerKey;
 use super::member::Member;
-use super::protocol::reason_told;
+use super::protocol::reason_for_log;
 use super::{
-    Answer, Caller, ClassicConfig, ClassicGroup, ClassicState, Effects, Fact, Join, JoinRefused,
-    JoinReply, Joined, JoinedMember, MemberId, NEW_MEMBER_JOIN_TIMEOUT_MS, Protocol, Staged, Turn,
+    CallContext, Caller, ClassicConfig, ClassicGroup, ClassicState, DelayedResponse, Effects,
+    GroupEvent, Join, JoinRejected, JoinReply, Joined, JoinedMember, MemberId,
+    NEW_MEMBER_JOIN_TIMEOUT_MS, Outcome, Protocol,
 };
 use crate::machine::group::{GroupError, Now};
 
@@ -21,40 +22,40 @@ impl ClassicGroup {
         mut join: Join,
         unique: &mut dyn FnMut() -> String,
         now: Now,
-    ) -> (Staged<JoinReply>, Effects) {
-        without_repeats(&mut join.protocols);
-        let mut turn = Turn::new(config, now);
-        let staged = self.join_in(&join, unique, &mut turn);
-        (staged, turn.effects)
+    ) -> (Outcome<JoinReply>, Effects) {
+        dedup_protocols(&mut join.protocols);
+        let mut ctx = CallContext::new(config, now);
+        let outcome = self.handle_join(&join, unique, &mut ctx);
+        (outcome, ctx.effects)
     }
 
-    fn join_in(
+    fn handle_join(
         &mut self,
         join: &Join,
         unique: &mut dyn FnMut() -> String,
-        turn: &mut Turn<'_>,
-    ) -> Staged<JoinReply> {
+        ctx: &mut CallContext<'_>,
+    ) -> Outcome<JoinReply> {
         let is_new = join.member_id.is_empty();
-        if !self.accepts(&join.member_id, turn.config) {
-            self.remove(&join.member_id, turn);
-            self.maybe_complete_join(turn);
-            return refused(GroupError::GroupMaxSizeReached, "");
+        if !self.accepts(&join.member_id, ctx.config) {
+            self.remove(&join.member_id, ctx);
+            self.maybe_complete_join(ctx);
+            return reject(GroupError::GroupMaxSizeReached, "");
         }
         // A new member has no ID yet, so these rejections carry an empty one.
         if self.state == ClassicState::Dead {
-            return refused(GroupError::CoordinatorNotAvailable, &join.member_id);
+            return reject(GroupError::CoordinatorNotAvailable, &join.member_id);
         }
         if !self.supports(join) {
-            return refused(GroupError::InconsistentGroupProtocol, &join.member_id);
+            return reject(GroupError::InconsistentGroupProtocol, &join.member_id);
         }
         // An existing member stays until its session expires: it may rejoin with its old metadata.
-        if !self.fits(join, turn.config) {
-            return refused(GroupError::GroupMaxSizeReached, "");
+        if !self.fits(join, ctx.config) {
+            return reject(GroupError::GroupMaxSizeReached, "");
         }
         if is_new {
-            self.join_new(join, unique, turn)
+            self.join_new(join, unique, ctx)
         } else {
-            self.join_existing(join, turn)
+            self.join_existing(join, ctx)
         }
     }
 
@@ -65,7 +66,7 @@ impl ClassicGroup {
             ClassicState::Empty | ClassicState::Dead => true,
             ClassicState::PreparingRebalance => {
                 let member = self.members.get(member_id);
-                member.is_some_and(Member::waits_in_join)
+                member.is_some_and(Member::is_awaiting_join)
                     || self.members.parked_join() < config.max_size
             }
             ClassicState::CompletingRebalance | ClassicState::Stable => {
@@ -103,65 +104,67 @@ impl ClassicGroup {
         &mut self,
         join: &Join,
         unique: &mut dyn FnMut() -> String,
-        turn: &mut Turn<'_>,
-    ) -> Staged<JoinReply> {
+        ctx: &mut CallContext<'_>,
+    ) -> Outcome<JoinReply> {
         let prefix = join.instance_id.as_ref().unwrap_or(&join.client_id);
         let id = MemberId(format!("{prefix}-{}", unique()).into());
         let known = join.instance_id.as_ref();
         let known = known.and_then(|instance| self.members.by_instance(instance).cloned());
         if let Some(old) = known {
-            return self.replace_static(join, &old, &id, turn);
+            return self.replace_static(join, &old, &id, ctx);
         }
         if join.instance_id.is_none() && join.requires_member_id {
             let key = TimerKey::Session(id.clone());
             self.timers
-                .set(key, turn.now.mono_ms, join.session_timeout_ms);
-            let reply = refused(GroupError::MemberIdRequired, id.as_str());
+                .set(key, ctx.now.mono_ms, join.session_timeout_ms);
+            let reply = reject(GroupError::MemberIdRequired, id.as_str());
             self.pending.insert(id);
             while let Some(oldest) = self.pending.evict() {
                 self.timers.cancel(TimerKey::Session(oldest));
             }
             return reply;
         }
-        self.add(id, join, turn)
+        self.add(id, join, ctx)
     }
 
-    fn join_existing(&mut self, join: &Join, turn: &mut Turn<'_>) -> Staged<JoinReply> {
+    fn join_existing(&mut self, join: &Join, ctx: &mut CallContext<'_>) -> Outcome<JoinReply> {
         let id = MemberId(Arc::clone(&join.member_id));
         if self.pending.contains(&id) {
             // Pending IDs are issued only to dynamic members.
             if join.instance_id.is_some() {
-                return refused(GroupError::UnknownMemberId, id.as_str());
+                return reject(GroupError::UnknownMemberId, id.as_str());
             }
-            return self.add(id, join, turn);
+            return self.add(id, join, ctx);
         }
         let caller = Caller {
             member_id: &join.member_id,
             instance_id: join.instance_id.as_deref(),
         };
         if let Err(error) = self.validate(caller) {
-            return refused(error, id.as_str());
+            return reject(error, id.as_str());
         }
         let member = self.members.get(id.as_str());
         let same = member.is_some_and(|member| member.matches(&join.protocols));
-        let leads = self.leader.as_ref() == Some(&id);
+        let is_leader = self.leader.as_ref() == Some(&id);
         match self.state {
-            ClassicState::PreparingRebalance => self.rejoin(&id, join, "a member rejoined", turn),
+            ClassicState::PreparingRebalance => self.rejoin(&id, join, "a member rejoined", ctx),
             // The member missed the response, so send it again.
-            ClassicState::CompletingRebalance if same => Staged::Now(Ok(self.joined(&id, leads))),
+            ClassicState::CompletingRebalance if same => {
+                Outcome::Now(Ok(self.joined(&id, is_leader)))
+            }
             // The leader may need a rebalance for a change that is not in any member's metadata.
-            ClassicState::Stable if leads => self.rejoin(&id, join, "the leader rejoined", turn),
-            ClassicState::Stable if same => Staged::Now(Ok(self.joined(&id, false))),
+            ClassicState::Stable if is_leader => self.rejoin(&id, join, "the leader rejoined", ctx),
+            ClassicState::Stable if same => Outcome::Now(Ok(self.joined(&id, false))),
             ClassicState::CompletingRebalance | ClassicState::Stable => {
-                self.rejoin(&id, join, "a member's metadata changed", turn)
+                self.rejoin(&id, join, "a member's metadata changed", ctx)
             }
             ClassicState::Empty | ClassicState::Dead => {
-                refused(GroupError::UnknownMemberId, id.as_str())
+                reject(GroupError::UnknownMemberId, id.as_str())
             }
         }
     }
 
-    fn add(&mut self, id: MemberId, join: &Join, turn: &mut Turn<'_>) -> Staged<JoinReply> {
+    fn add(&mut self, id: MemberId, join: &Join, ctx: &mut CallContext<'_>) -> Outcome<JoinReply> {
         if self.members.is_empty() {
             self.protocol_type = Some(Arc::clone(&join.protocol_type));
         }
@@ -175,10 +178,10 @@ impl ClassicGroup {
         self.members.set_parked_join(id.as_str(), Some(token));
         let key = TimerKey::Session(id);
         self.timers
-            .set(key, turn.now.mono_ms, NEW_MEMBER_JOIN_TIMEOUT_MS);
-        let reason = reason_told(join.reason.as_deref());
-        self.rebalance_or_complete(format!("a new member joined: {reason}"), turn);
-        Staged::Parked(token)
+            .set(key, ctx.now.mono_ms, NEW_MEMBER_JOIN_TIMEOUT_MS);
+        let reason = reason_for_log(join.reason.as_deref());
+        self.rebalance_or_complete(format!("a new member joined: {reason}"), ctx);
+        Outcome::Parked(token)
     }
 
     fn rejoin(
@@ -186,24 +189,24 @@ impl ClassicGroup {
         id: &MemberId,
         join: &Join,
         why: &str,
-        turn: &mut Turn<'_>,
-    ) -> Staged<JoinReply> {
-        let token = self.park_join(id, join, turn);
-        let reason = reason_told(join.reason.as_deref());
-        self.rebalance_or_complete(format!("{why}: {reason}"), turn);
-        Staged::Parked(token)
+        ctx: &mut CallContext<'_>,
+    ) -> Outcome<JoinReply> {
+        let token = self.park_join(id, join, ctx);
+        let reason = reason_for_log(join.reason.as_deref());
+        self.rebalance_or_complete(format!("{why}: {reason}"), ctx);
+        Outcome::Parked(token)
     }
 
     /// Parks a member's JoinGroup, and rejects any earlier one that is still pending (INV-G1).
-    fn park_join(&mut self, id: &MemberId, join: &Join, turn: &mut Turn<'_>) -> super::Token {
+    fn park_join(&mut self, id: &MemberId, join: &Join, ctx: &mut CallContext<'_>) -> super::Token {
         self.members.update(id.as_str(), join);
         let token = self.token();
         if let Some(old) = self.members.set_parked_join(id.as_str(), Some(token)) {
-            let refused = JoinRefused {
+            let rejection = JoinRejected {
                 error: GroupError::RebalanceInProgress,
                 member_id: Arc::clone(&id.0),
             };
-            turn.answer(Answer::Join(old, Err(refused)));
+            ctx.respond(DelayedResponse::Join(old, Err(rejection)));
         }
         token
     }
@@ -215,9 +218,9 @@ impl ClassicGroup {
         join: &Join,
         old: &MemberId,
         new: &MemberId,
-        turn: &mut Turn<'_>,
-    ) -> Staged<JoinReply> {
-        self.refuse_parked(old, GroupError::FencedInstanceId, Arc::clone(&old.0), turn);
+        ctx: &mut CallContext<'_>,
+    ) -> Outcome<JoinReply> {
+        self.reject_parked(old, GroupError::FencedInstanceId, Arc::clone(&old.0), ctx);
         self.timers.cancel(TimerKey::Session(old.clone()));
         self.members.rename(old.as_str(), new);
         if self.pending_sync.remove(old) {
@@ -231,7 +234,7 @@ impl ClassicGroup {
             // It receives its ID immediately, or from a rebalance that waits for it.
             member.is_new = false;
         }
-        turn.fact(Fact::Replaced {
+        ctx.emit(GroupEvent::Replaced {
             instance_id: join.instance_id.clone().unwrap_or_default(),
             old: old.clone(),
             new: new.clone(),
@@ -240,25 +243,25 @@ impl ClassicGroup {
             self.members.update(new.as_str(), join);
             let elected = self.members.elect_protocol(self.leader.as_ref());
             if self.protocol_name == elected {
-                self.restart_session(new.as_str(), turn.now);
-                self.complete();
-                return Staged::Now(Ok(self.rejoined_static(join, new, old_leader)));
+                self.restart_session(new.as_str(), ctx.now);
+                self.record_completed();
+                return Outcome::Now(Ok(self.rejoined_static(join, new, old_leader)));
             }
         }
-        let token = self.park_join(new, join, turn);
-        self.restart_session(new.as_str(), turn.now);
-        self.rebalance_or_complete("a static member rejoined".to_owned(), turn);
-        Staged::Parked(token)
+        let token = self.park_join(new, join, ctx);
+        self.restart_session(new.as_str(), ctx.now);
+        self.rebalance_or_complete("a static member rejoined".to_owned(), ctx);
+        Outcome::Parked(token)
     }
 
     /// The response to a static member that rejoined without causing a rebalance. Clients before v9
     /// cannot be told to skip the assignment, so they get the old leader ID and do not assign.
     fn rejoined_static(&self, join: &Join, id: &MemberId, old_leader: Option<MemberId>) -> Joined {
-        let leads = self.leader.as_ref() == Some(id);
+        let is_leader = self.leader.as_ref() == Some(id);
         if join.supports_skip_assignment {
             return Joined {
-                skip_assignment: leads,
-                ..self.joined(id, leads)
+                skip_assignment: is_leader,
+                ..self.joined(id, is_leader)
             };
         }
         let joined = self.joined(id, false);
@@ -292,15 +295,15 @@ impl ClassicGroup {
     }
 }
 
-fn refused(error: GroupError, member_id: &str) -> Staged<JoinReply> {
-    Staged::Now(Err(JoinRefused {
+fn reject(error: GroupError, member_id: &str) -> Outcome<JoinReply> {
+    Outcome::Now(Err(JoinRejected {
         error,
         member_id: member_id.into(),
     }))
 }
 
 /// Removes protocols with duplicate names, keeping the first.
-fn without_repeats(protocols: &mut Vec<Protocol>) {
+fn dedup_protocols(protocols: &mut Vec<Protocol>) {
     let mut seen = BTreeSet::new();
     protocols.retain(|protocol| seen.insert(Arc::clone(&protocol.name)));
 }

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use super::scene::{Scene, caller, fixed, leaving, member, protocols};
+use super::fixture::{Fixture, caller, leaving, member, protocols, static_member};
 use super::*;
 
 /// The Kafka error code.
@@ -32,8 +32,8 @@ fn code(error: GroupError) -> i16 {
 }
 
 /// The starting states. `c-1` is the leader, `c-2` a follower and `i-3` a static member.
-fn states() -> Vec<(&'static str, Scene)> {
-    let empty = Scene::new();
+fn states() -> Vec<(&'static str, Fixture)> {
+    let empty = Fixture::new();
 
     let mut pending = empty.clone();
     drop(pending.join(member("")));
@@ -42,10 +42,10 @@ fn states() -> Vec<(&'static str, Scene)> {
     drop(initial.join_v2(member("")));
     let mut late = initial.clone();
     drop(late.join_v2(member("")));
-    drop(late.join_v2(fixed("", "i")));
+    drop(late.join_v2(static_member("", "i")));
 
     let mut completing = late.clone();
-    drop(completing.pass(6_000));
+    drop(completing.advance(6_000));
     let mut waiting = completing.clone();
     drop(waiting.sync("c-2", 1, &[]));
     let mut stable = waiting.clone();
@@ -86,53 +86,53 @@ fn states() -> Vec<(&'static str, Scene)> {
     ]
 }
 
-type Act = Box<dyn Fn(&mut Scene) -> (String, Effects)>;
+type Action = Box<dyn Fn(&mut Fixture) -> (String, Effects)>;
 
 /// One row of the matrix: a request, the rule that it exercises, and the code that sends it.
 struct Request {
     name: &'static str,
     rule: &'static str,
-    act: Act,
+    act: Action,
 }
 
-fn joins(name: &'static str, rule: &'static str, join: Join) -> Request {
-    let act = move |scene: &mut Scene| {
-        let (staged, effects) = scene.join(join.clone());
-        (staged_join(&staged), effects)
+fn join_case(name: &'static str, rule: &'static str, join: Join) -> Request {
+    let act = move |fixture: &mut Fixture| {
+        let (result, effects) = fixture.join(join.clone());
+        (join_outcome_text(&result), effects)
     };
     request(name, rule, act)
 }
 
-fn syncs(
+fn sync_case(
     name: &'static str,
     rule: &'static str,
     sync: impl Fn(i32) -> Sync<'static> + 'static,
 ) -> Request {
-    let act = move |scene: &mut Scene| {
-        let sync = sync(scene.group.generation());
-        let (staged, effects) = scene.group.sync(&scene.config, sync, scene.now);
-        let reply = match &staged {
-            Staged::Parked(token) => format!("waits #{}", token.0),
-            Staged::Now(reply) => sync_reply(reply),
+    let act = move |fixture: &mut Fixture| {
+        let sync = sync(fixture.group.generation());
+        let (result, effects) = fixture.group.sync(&fixture.config, sync, fixture.now);
+        let reply = match &result {
+            Outcome::Parked(token) => format!("waits #{}", token.0),
+            Outcome::Now(reply) => sync_reply(reply),
         };
         (reply, effects)
     };
     request(name, rule, act)
 }
 
-fn asks(
+fn check_case(
     name: &'static str,
     rule: &'static str,
-    ask: impl Fn(&mut Scene) -> Result<(), GroupError> + 'static,
+    check: impl Fn(&mut Fixture) -> Result<(), GroupError> + 'static,
 ) -> Request {
-    let act = move |scene: &mut Scene| (outcome(ask(scene)), Effects::default());
+    let act = move |fixture: &mut Fixture| (outcome(check(fixture)), Effects::default());
     request(name, rule, act)
 }
 
-fn leaves(name: &'static str, rule: &'static str, leaving: Leaving) -> Request {
-    let act = move |scene: &mut Scene| {
+fn leave_case(name: &'static str, rule: &'static str, leaving: Leaving) -> Request {
+    let act = move |fixture: &mut Fixture| {
         let leaving = std::slice::from_ref(&leaving);
-        let (reply, effects) = scene.group.leave(&scene.config, leaving, scene.now);
+        let (reply, effects) = fixture.group.leave(&fixture.config, leaving, fixture.now);
         let reply = match reply {
             Err(error) => outcome(Err(error)),
             Ok(outcomes) => {
@@ -145,16 +145,16 @@ fn leaves(name: &'static str, rule: &'static str, leaving: Leaving) -> Request {
     request(name, rule, act)
 }
 
-fn waits(name: &'static str, rule: &'static str, ms: u64) -> Request {
-    request(name, rule, move |scene: &mut Scene| {
-        ("-".to_owned(), scene.pass(ms))
+fn timer_case(name: &'static str, rule: &'static str, ms: u64) -> Request {
+    request(name, rule, move |fixture: &mut Fixture| {
+        ("-".to_owned(), fixture.advance(ms))
     })
 }
 
 fn request(
     name: &'static str,
     rule: &'static str,
-    act: impl Fn(&mut Scene) -> (String, Effects) + 'static,
+    act: impl Fn(&mut Fixture) -> (String, Effects) + 'static,
 ) -> Request {
     Request {
         name,
@@ -178,41 +178,57 @@ fn join_requests() -> Vec<Request> {
         ..member("")
     };
     vec![
-        joins("Join v9 \"\"", "Join v4+ dynamic", member("")),
-        joins("Join v2 \"\"", "Join v0-3 dynamic", v2(member(""))),
-        joins("Join unknown id", "Join id unknown", member("x")),
-        joins(
+        join_case("Join v9 \"\"", "Join v4+ dynamic", member("")),
+        join_case("Join v2 \"\"", "Join v0-3 dynamic", v2(member(""))),
+        join_case("Join unknown id", "Join id unknown", member("x")),
+        join_case(
             "Join only sticky",
             "Join no common protocol",
             with(member(""), &["sticky"]),
         ),
-        joins(
+        join_case(
             "Join no protocols",
             "Join empty protocols",
             with(member(""), &[]),
         ),
-        joins("Join type connect", "Join protocol type", connect),
-        joins("Join c-1, same", "Join leader rejoins", member("c-1")),
-        joins("Join c-2, same", "Join unchanged follower", member("c-2")),
-        joins(
+        join_case("Join type connect", "Join protocol type", connect),
+        join_case("Join c-1, same", "Join leader rejoins", member("c-1")),
+        join_case("Join c-2, same", "Join unchanged follower", member("c-2")),
+        join_case(
             "Join c-2, changed",
             "Join metadata changed",
             with(member("c-2"), &["range"]),
         ),
-        joins("Join static new", "Join static with \"\"", fixed("", "j")),
-        joins("Join v9 static i \"\"", "Join static known", fixed("", "i")),
-        joins(
+        join_case(
+            "Join static new",
+            "Join static with \"\"",
+            static_member("", "j"),
+        ),
+        join_case(
+            "Join v9 static i \"\"",
+            "Join static known",
+            static_member("", "i"),
+        ),
+        join_case(
             "Join v8 static i \"\"",
             "Join static known, v<9",
-            v2(fixed("", "i")),
+            v2(static_member("", "i")),
         ),
-        joins(
+        join_case(
             "Join static i \"\", only roundrobin",
             "Join static known, other protocol",
-            with(fixed("", "i"), &["roundrobin"]),
+            with(static_member("", "i"), &["roundrobin"]),
         ),
-        joins("Join c-2 as static i", "Join static 82", fixed("c-2", "i")),
-        joins("Join i-3 as static i", "Join static", fixed("i-3", "i")),
+        join_case(
+            "Join c-2 as static i",
+            "Join static 82",
+            static_member("c-2", "i"),
+        ),
+        join_case(
+            "Join i-3 as static i",
+            "Join static",
+            static_member("i-3", "i"),
+        ),
     ]
 }
 
@@ -227,28 +243,28 @@ fn sync_requests() -> Vec<Request> {
         }
     };
     vec![
-        syncs(
+        sync_case(
             "Sync leader c-1",
             "Sync leader",
             sync("c-1", None, 0, "range"),
         ),
-        syncs(
+        sync_case(
             "Sync follower c-2",
             "Sync follower",
             sync("c-2", None, 0, "range"),
         ),
-        syncs("Sync unknown id", "Sync 25", sync("x", None, 0, "range")),
-        syncs(
+        sync_case("Sync unknown id", "Sync 25", sync("x", None, 0, "range")),
+        sync_case(
             "Sync c-2 as static i",
             "Sync 82",
             sync("c-2", Some("i"), 0, "range"),
         ),
-        syncs(
+        sync_case(
             "Sync older generation",
             "Sync 22",
             sync("c-2", None, 1, "range"),
         ),
-        syncs(
+        sync_case(
             "Sync other protocol",
             "Sync 23",
             sync("c-2", None, 0, "sticky"),
@@ -257,35 +273,39 @@ fn sync_requests() -> Vec<Request> {
 }
 
 fn member_requests() -> Vec<Request> {
-    let beat = |member: &'static str, instance: Option<&'static str>, older: i32| {
-        move |scene: &mut Scene| {
-            let generation = scene.group.generation() - older;
+    let heartbeat = |member: &'static str, instance: Option<&'static str>, older: i32| {
+        move |fixture: &mut Fixture| {
+            let generation = fixture.group.generation() - older;
             let caller = caller(member, instance);
-            scene.group.heartbeat(caller, generation, scene.now)
+            fixture.group.heartbeat(caller, generation, fixture.now)
         }
     };
     vec![
-        asks("Heartbeat c-2", "Heartbeat", beat("c-2", None, 0)),
-        asks("Heartbeat unknown id", "Heartbeat 25", beat("x", None, 0)),
-        asks(
+        check_case("Heartbeat c-2", "Heartbeat", heartbeat("c-2", None, 0)),
+        check_case(
+            "Heartbeat unknown id",
+            "Heartbeat 25",
+            heartbeat("x", None, 0),
+        ),
+        check_case(
             "Heartbeat c-2 as static i",
             "Heartbeat 82",
-            beat("c-2", Some("i"), 0),
+            heartbeat("c-2", Some("i"), 0),
         ),
-        asks(
+        check_case(
             "Heartbeat older generation",
             "Heartbeat 22",
-            beat("c-2", None, 1),
+            heartbeat("c-2", None, 1),
         ),
-        leaves("Leave c-1", "Leave", leaving("c-1", None)),
-        leaves("Leave c-2", "Leave", leaving("c-2", None)),
-        leaves(
+        leave_case("Leave c-1", "Leave", leaving("c-1", None)),
+        leave_case("Leave c-2", "Leave", leaving("c-2", None)),
+        leave_case(
             "Leave instance i",
             "Leave by instance id",
             leaving("", Some("i")),
         ),
-        leaves("Leave unknown id", "Leave 25", leaving("x", None)),
-        leaves(
+        leave_case("Leave unknown id", "Leave 25", leaving("x", None)),
+        leave_case(
             "Leave c-2 as static i",
             "Leave 82",
             leaving("c-2", Some("i")),
@@ -295,63 +315,65 @@ fn member_requests() -> Vec<Request> {
 
 fn other_requests() -> Vec<Request> {
     let commit = |member: &'static str, instance: Option<&'static str>, generation: Option<i32>| {
-        move |scene: &mut Scene| {
-            let generation = generation.unwrap_or(scene.group.generation());
-            scene
+        move |fixture: &mut Fixture| {
+            let generation = generation.unwrap_or(fixture.group.generation());
+            fixture
                 .group
                 .check_commit(caller(member, instance), generation)
         }
     };
     let txn = |member: &'static str, generation: Option<i32>| {
-        move |scene: &mut Scene| {
-            let generation = generation.unwrap_or(scene.group.generation());
-            scene
+        move |fixture: &mut Fixture| {
+            let generation = generation.unwrap_or(fixture.group.generation());
+            fixture
                 .group
                 .check_txn_commit(caller(member, None), generation)
         }
     };
     vec![
-        asks("Commit c-2", "OffsetCommit 27", commit("c-2", None, None)),
-        asks(
+        check_case("Commit c-2", "OffsetCommit 27", commit("c-2", None, None)),
+        check_case(
             "Commit c-2, generation 9",
             "OffsetCommit 22",
             commit("c-2", None, Some(9)),
         ),
-        asks(
+        check_case(
             "Commit unknown id",
             "OffsetCommit 25",
             commit("x", None, None),
         ),
-        asks(
+        check_case(
             "Commit c-2 as static i",
             "OffsetCommit 82",
             commit("c-2", Some("i"), None),
         ),
-        asks(
+        check_case(
             "Commit generation -1",
             "OffsetCommit gen<0",
             commit("", None, Some(-1)),
         ),
-        asks("TxnCommit c-2", "TxnOffsetCommit", txn("c-2", None)),
-        asks(
+        check_case("TxnCommit c-2", "TxnOffsetCommit", txn("c-2", None)),
+        check_case(
             "TxnCommit c-2, generation 9",
             "TxnOffsetCommit 22",
             txn("c-2", Some(9)),
         ),
-        asks("TxnCommit unknown id", "TxnOffsetCommit 25", txn("x", None)),
-        asks(
+        check_case("TxnCommit unknown id", "TxnOffsetCommit 25", txn("x", None)),
+        check_case(
             "TxnCommit generation -1",
             "TxnOffsetCommit",
             txn("", Some(-1)),
         ),
-        asks("Delete", "DeleteGroups", |scene| scene.group.can_delete()),
-        asks("DeleteOffsets", "OffsetDelete", |scene| {
-            scene.group.can_delete_offsets()
+        check_case("Delete", "DeleteGroups", |fixture| {
+            fixture.group.can_delete()
         }),
-        waits("3 s pass", "Join initial delay", 3_000),
-        waits("10 s pass", "timers: session", 10_000),
-        waits("60 s pass", "timers: rebalance, sync", 60_000),
-        waits("300 s pass", "timers: new member", 300_000),
+        check_case("DeleteOffsets", "OffsetDelete", |fixture| {
+            fixture.group.can_delete_offsets()
+        }),
+        timer_case("3 s pass", "Join initial delay", 3_000),
+        timer_case("10 s pass", "timers: session", 10_000),
+        timer_case("60 s pass", "timers: rebalance, sync", 60_000),
+        timer_case("300 s pass", "timers: new member", 300_000),
     ]
 }
 
@@ -362,16 +384,16 @@ fn outcome(outcome: Result<(), GroupError>) -> String {
     }
 }
 
-fn staged_join(staged: &Staged<JoinReply>) -> String {
-    match staged {
-        Staged::Parked(token) => format!("waits #{}", token.0),
-        Staged::Now(reply) => join_reply(reply),
+fn join_outcome_text(result: &Outcome<JoinReply>) -> String {
+    match result {
+        Outcome::Parked(token) => format!("waits #{}", token.0),
+        Outcome::Now(reply) => join_reply(reply),
     }
 }
 
 fn join_reply(reply: &JoinReply) -> String {
     match reply {
-        Err(refused) => format!("{} {:?}", code(refused.error), refused.member_id),
+        Err(rejection) => format!("{} {:?}", code(rejection.error), rejection.member_id),
         Ok(joined) => {
             let ids: Vec<&str> = joined
                 .members
@@ -400,24 +422,28 @@ fn sync_reply(reply: &SyncReply) -> String {
 
 fn effects_text(effects: &Effects) -> String {
     let mut parts = Vec::new();
-    for answer in &effects.answers {
-        parts.push(match answer {
-            Answer::Join(token, reply) => format!("#{} join {}", token.0, join_reply(reply)),
-            Answer::Sync(token, reply) => format!("#{} sync {}", token.0, sync_reply(reply)),
+    for response in &effects.answers {
+        parts.push(match response {
+            DelayedResponse::Join(token, reply) => {
+                format!("#{} join {}", token.0, join_reply(reply))
+            }
+            DelayedResponse::Sync(token, reply) => {
+                format!("#{} sync {}", token.0, sync_reply(reply))
+            }
         });
     }
-    for fact in &effects.facts {
-        parts.push(match fact {
-            Fact::Rebalancing { reason, .. } => format!("rebalance ({reason})"),
-            Fact::Generation {
+    for event in &effects.facts {
+        parts.push(match event {
+            GroupEvent::Rebalancing { reason, .. } => format!("rebalance ({reason})"),
+            GroupEvent::Generation {
                 generation,
                 members,
             } => format!("generation {generation} of {members}"),
-            Fact::Stable { generation } => format!("stable {generation}"),
-            Fact::Empty { generation } => format!("empty {generation}"),
-            Fact::Removed { member, reason } => format!("removed {member} ({reason})"),
-            Fact::Replaced { old, new, .. } => format!("replaced {old} by {new}"),
-            Fact::Unassigned { members, .. } => format!("{members} unassigned"),
+            GroupEvent::Stable { generation } => format!("stable {generation}"),
+            GroupEvent::Empty { generation } => format!("empty {generation}"),
+            GroupEvent::Removed { member, reason } => format!("removed {member} ({reason})"),
+            GroupEvent::Replaced { old, new, .. } => format!("replaced {old} by {new}"),
+            GroupEvent::Unassigned { members, .. } => format!("{members} unassigned"),
         });
     }
     if parts.is_empty() {
@@ -426,8 +452,8 @@ fn effects_text(effects: &Effects) -> String {
     parts.join("; ")
 }
 
-fn next_state(scene: &Scene) -> String {
-    let group = &scene.group;
+fn next_state(fixture: &Fixture) -> String {
+    let group = &fixture.group;
     let ids: Vec<String> = group
         .members
         .ids()
@@ -444,24 +470,24 @@ fn next_state(scene: &Scene) -> String {
 }
 
 #[test]
-fn the_matrix_is_as_written() {
+fn state_request_matrix_matches_golden_file() {
     let mut text = String::from(
         "Classic groups: state x request -> reply, next state, effects.\n\
          The rule that a request exercises is given in parentheses. Numbers are\n\
          Kafka's codes; #n is a request that waits. Written by a test: UPDATE_GOLDEN=1.\n",
     );
-    for (name, scene) in states() {
-        writeln!(text, "\n== {name}\n   {}", next_state(&scene)).unwrap();
+    for (name, fixture) in states() {
+        writeln!(text, "\n== {name}\n   {}", next_state(&fixture)).unwrap();
         let requests = join_requests().into_iter().chain(sync_requests());
         let requests = requests.chain(member_requests());
         for request in requests.chain(other_requests()) {
-            let mut scene = scene.clone();
-            let (reply, effects) = (request.act)(&mut scene);
+            let mut fixture = fixture.clone();
+            let (reply, effects) = (request.act)(&mut fixture);
             writeln!(
                 text,
                 "{:<36}-> {reply}\n    {}\n    {}\n    ({})",
                 request.name,
-                next_state(&scene),
+                next_state(&fixture),
                 effects_text(&effects),
                 request.rule
             )
@@ -477,8 +503,8 @@ fn the_matrix_is_as_written() {
         fs::write(&file, &text).unwrap();
     }
     let found = fs::read_to_string(&file).unwrap_or_default();
-    for (number, (was, is)) in found.lines().zip(text.lines()).enumerate() {
-        assert_eq!(was, is, "line {} of the matrix", number + 1);
+    for (number, (expected, actual)) in found.lines().zip(text.lines()).enumerate() {
+        assert_eq!(expected, actual, "line {} of the matrix", number + 1);
     }
     assert_eq!(found.len(), text.len(), "the matrix has other rows");
 }

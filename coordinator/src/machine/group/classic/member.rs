@@ -52,32 +52,32 @@ impl Member {
 
     /// The approximate memory that a member created from `join` uses, in bytes.
     pub(super) fn bytes_of(join: &Join) -> usize {
-        let said = Self::said(
+        let identity = Self::identity_bytes(
             join.instance_id.as_ref(),
             &join.client_id,
             &join.client_host,
         );
-        said + bytes_of_protocols(&join.protocols)
+        identity + bytes_of_protocols(&join.protocols)
     }
 
     /// The approximate memory that this member uses without its assignment, in bytes.
     pub(super) fn joined_bytes(&self) -> usize {
         let instance_id = self.instance_id.as_ref();
-        let said = Self::said(instance_id, &self.client_id, &self.client_host);
-        said + bytes_of_protocols(&self.protocols)
+        let identity = Self::identity_bytes(instance_id, &self.client_id, &self.client_host);
+        identity + bytes_of_protocols(&self.protocols)
     }
 
-    fn said(instance_id: Option<&Arc<str>>, client_id: &str, client_host: &str) -> usize {
+    fn identity_bytes(instance_id: Option<&Arc<str>>, client_id: &str, client_host: &str) -> usize {
         let instance = instance_id.map_or(0, |id| id.len());
         // Count these twice, because the member ID starts with one of them.
-        MEMBER + 2 * (instance + client_id.len()) + client_host.len()
+        MEMBER_OVERHEAD + 2 * (instance + client_id.len()) + client_host.len()
     }
 
     pub(super) fn assignment(&self) -> &Bytes {
         &self.assignment
     }
 
-    pub(super) fn waits_in_join(&self) -> bool {
+    pub(super) fn is_awaiting_join(&self) -> bool {
         self.parked_join.is_some()
     }
 
@@ -99,12 +99,13 @@ impl Member {
 }
 
 /// Fixed memory overhead per member, in bytes.
-const MEMBER: usize = 1024;
+const MEMBER_OVERHEAD: usize = 1024;
 /// Fixed memory overhead per protocol, in bytes.
-const PROTOCOL: usize = 256;
+const PROTOCOL_OVERHEAD: usize = 256;
 
 fn bytes_of_protocols(protocols: &[Protocol]) -> usize {
-    let one = |protocol: &Protocol| PROTOCOL + protocol.name.len() + protocol.metadata.len();
+    let one =
+        |protocol: &Protocol| PROTOCOL_OVERHEAD + protocol.name.len() + protocol.metadata.len();
     protocols.iter().map(one).sum()
 }
 
@@ -181,7 +182,7 @@ impl Members {
     }
 
     /// The member that joined first, among those that `wanted` accepts.
-    pub(super) fn senior(&self, wanted: impl Fn(&Member) -> bool) -> Option<&MemberId> {
+    pub(super) fn oldest(&self, wanted: impl Fn(&Member) -> bool) -> Option<&MemberId> {
         let members = self.by_id.values().filter(|member| wanted(member));
         members.min_by_key(|member| member.order).map(|m| &m.id)
     }
@@ -193,19 +194,19 @@ impl Members {
         }
         member.order = self.next_order;
         self.next_order += 1;
-        self.count(&member.protocols, true);
+        self.count_protocols(&member.protocols, true);
         self.joined_bytes += member.joined_bytes();
         self.assigned_bytes += member.assignment.len();
-        self.parked_join += usize::from(member.waits_in_join());
+        self.parked_join += usize::from(member.is_awaiting_join());
         self.by_id.insert(member.id.clone(), member);
     }
 
     pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
         let member = self.by_id.remove(id)?;
-        self.count(&member.protocols, false);
+        self.count_protocols(&member.protocols, false);
         self.joined_bytes -= member.joined_bytes();
         self.assigned_bytes -= member.assignment.len();
-        self.parked_join -= usize::from(member.waits_in_join());
+        self.parked_join -= usize::from(member.is_awaiting_join());
         if let Some(instance) = &member.instance_id {
             self.by_instance.remove(instance);
         }
@@ -234,24 +235,24 @@ impl Members {
         let old = std::mem::replace(&mut member.protocols, join.protocols.clone());
         self.joined_bytes += bytes_of_protocols(&join.protocols);
         self.joined_bytes -= bytes_of_protocols(&old);
-        self.count(&old, false);
-        self.count(&join.protocols, true);
+        self.count_protocols(&old, false);
+        self.count_protocols(&join.protocols, true);
     }
 
     /// Sets or clears a member's parked JoinGroup, and returns the previous one.
     pub(super) fn set_parked_join(&mut self, id: &str, token: Option<Token>) -> Option<Token> {
         let member = self.by_id.get_mut(id)?;
-        self.parked_join -= usize::from(member.waits_in_join());
+        self.parked_join -= usize::from(member.is_awaiting_join());
         let old = std::mem::replace(&mut member.parked_join, token);
-        self.parked_join += usize::from(member.waits_in_join());
+        self.parked_join += usize::from(member.is_awaiting_join());
         old
     }
 
-    fn count(&mut self, protocols: &[Protocol], more: bool) {
+    fn count_protocols(&mut self, protocols: &[Protocol], increment: bool) {
         for protocol in protocols {
             let count = self.supported.entry(Arc::clone(&protocol.name));
             let count = count.or_default();
-            if more {
+            if increment {
                 *count += 1;
             } else {
                 *count = count.saturating_sub(1);
@@ -264,10 +265,10 @@ impl Members {
 
     /// Whether every member supports one of `protocols`.
     pub(super) fn support_any(&self, protocols: &[Protocol]) -> bool {
-        protocols.iter().any(|p| self.support(&p.name))
+        protocols.iter().any(|p| self.all_support(&p.name))
     }
 
-    fn support(&self, protocol: &str) -> bool {
+    fn all_support(&self, protocol: &str) -> bool {
         self.supported.get(protocol).copied().unwrap_or(0) == self.len()
     }
 
@@ -276,7 +277,10 @@ impl Members {
     pub(super) fn elect_protocol(&self, leader: Option<&MemberId>) -> Option<Arc<str>> {
         let mut votes: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
         for member in self.by_id.values() {
-            let vote = member.protocols.iter().find(|p| self.support(&p.name))?;
+            let vote = member
+                .protocols
+                .iter()
+                .find(|p| self.all_support(&p.name))?;
             *votes.entry(&vote.name).or_default() += 1;
         }
         let most = votes.values().copied().max()?;

@@ -29,11 +29,11 @@ mod requests;
 mod stored;
 
 #[cfg(test)]
+mod fixture;
+#[cfg(test)]
 mod matrix_tests;
 #[cfg(test)]
 mod model_tests;
-#[cfg(test)]
-mod scene;
 #[cfg(test)]
 mod tests;
 
@@ -41,8 +41,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use protocol::{
-    Answer, Caller, ClassicConfig, Effects, Fact, Join, JoinRefused, JoinReply, Joined,
-    JoinedMember, Leaving, MemberId, Protocol, Staged, Sync, SyncReply, Synced, Token,
+    Caller, ClassicConfig, DelayedResponse, Effects, GroupEvent, Join, JoinRejected, JoinReply,
+    Joined, JoinedMember, Leaving, MemberId, Outcome, Protocol, Sync, SyncReply, Synced, Token,
 };
 pub use query::{Described, DescribedMember};
 
@@ -52,6 +52,12 @@ pub use self::pending::{PENDING_BYTES_MAX, PENDING_MAX};
 pub(crate) use self::stored::{Generation, StoredMember};
 use super::timers::Timers;
 use super::{GroupError, Now};
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    DelayedResponse as Answer, GroupEvent as Fact, JoinRejected as JoinRefused, Outcome as Staged,
+};
 
 /// How long a new member may wait for its first generation. It does not know its ID yet, so it
 /// cannot send heartbeats. Kafka's `group.new.member.join.timeout.ms` is also a constant.
@@ -149,13 +155,13 @@ pub struct ClassicGroup {
 }
 
 /// The inputs and accumulated effects of one call to the state machine.
-struct Turn<'a> {
+struct CallContext<'a> {
     config: &'a ClassicConfig,
     now: Now,
     effects: Effects,
 }
 
-impl<'a> Turn<'a> {
+impl<'a> CallContext<'a> {
     fn new(config: &'a ClassicConfig, now: Now) -> Self {
         Self {
             config,
@@ -164,12 +170,12 @@ impl<'a> Turn<'a> {
         }
     }
 
-    fn fact(&mut self, fact: Fact) {
-        self.effects.facts.push(fact);
+    fn emit(&mut self, emit: GroupEvent) {
+        self.effects.facts.push(emit);
     }
 
-    fn answer(&mut self, answer: Answer) {
-        self.effects.answers.push(answer);
+    fn respond(&mut self, respond: DelayedResponse) {
+        self.effects.answers.push(respond);
     }
 }
 
@@ -209,17 +215,17 @@ impl ClassicGroup {
     /// Moves the group to Dead: rejects all pending requests with `error` and cancels all timers.
     pub fn die(&mut self, error: GroupError, now: Now) -> Effects {
         let config = ClassicConfig::default();
-        let mut turn = Turn::new(&config, now);
+        let mut ctx = CallContext::new(&config, now);
         for id in self.members.ids() {
-            self.refuse_parked(&id, error, id.0.clone(), &mut turn);
+            self.reject_parked(&id, error, id.0.clone(), &mut ctx);
         }
         self.members = Members::default();
         self.leader = None;
         self.pending.clear();
         self.pending_sync.clear();
         self.timers.clear();
-        self.enter(ClassicState::Dead, now);
-        turn.effects
+        self.transition_to(ClassicState::Dead, now);
+        ctx.effects
     }
 
     /// Drops a member that has not rejoined with its new ID. `None` if it is no longer pending.
@@ -234,12 +240,12 @@ impl ClassicGroup {
             return None;
         }
         self.timers.cancel(TimerKey::Session(id));
-        let mut turn = Turn::new(config, now);
-        self.maybe_complete_join(&mut turn);
-        Some(turn.effects)
+        let mut ctx = CallContext::new(config, now);
+        self.maybe_complete_join(&mut ctx);
+        Some(ctx.effects)
     }
 
-    fn enter(&mut self, state: ClassicState, now: Now) {
+    fn transition_to(&mut self, state: ClassicState, now: Now) {
         debug_assert!(
             state.can_follow(self.state),
             "invalid group state transition to {state:?} from {:?}",

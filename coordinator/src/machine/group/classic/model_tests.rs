@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::scene::{Scene, caller, fixed, leaving, member, protocols};
+use super::fixture::{Fixture, caller, leaving, member, protocols, static_member};
 use super::*;
 
 const CLIENTS: usize = 6;
@@ -49,7 +49,7 @@ struct Client {
 struct Parked {
     client: usize,
     /// Incremented when the client restarts. Responses to an earlier incarnation are lost.
-    life: u64,
+    incarnation: u64,
     since_ms: u64,
     join: bool,
 }
@@ -57,9 +57,9 @@ struct Parked {
 struct World {
     seed: u64,
     rng: Rng,
-    scene: Scene,
+    fixture: Fixture,
     clients: Vec<Client>,
-    lives: Vec<u64>,
+    incarnations: Vec<u64>,
     parked: BTreeMap<Token, Parked>,
     /// The owner of each (generation, partition): its instance ID if static, else its member ID.
     owners: BTreeMap<(i32, u8), String>,
@@ -79,9 +79,9 @@ impl Drop for World {
 impl World {
     fn new(seed: u64) -> Self {
         let mut rng = Rng(seed);
-        let mut scene = Scene::new();
-        scene.config.initial_rebalance_delay_ms = [0, 1, 3_000][rng.below(3)];
-        scene.config.max_size = [2, 4, 100][rng.below(3)];
+        let mut fixture = Fixture::new();
+        fixture.config.initial_rebalance_delay_ms = [0, 1, 3_000][rng.below(3)];
+        fixture.config.max_size = [2, 4, 100][rng.below(3)];
         let clients = (0..CLIENTS).map(|n| Client {
             // Two processes may claim one instance id.
             instance: (n < 3).then(|| format!("i{}", n / 2)),
@@ -90,9 +90,9 @@ impl World {
         Self {
             seed,
             rng,
-            scene,
+            fixture,
             clients: clients.collect(),
-            lives: vec![0; CLIENTS],
+            incarnations: vec![0; CLIENTS],
             parked: BTreeMap::new(),
             owners: BTreeMap::new(),
             ids: BTreeMap::new(),
@@ -109,7 +109,7 @@ impl World {
             8 => self.leave(n),
             9 => {
                 // The client crashes, so the responses to its pending requests are lost.
-                self.lives[n] += 1;
+                self.incarnations[n] += 1;
                 let instance = self.clients[n].instance.clone();
                 self.clients[n] = Client {
                     instance,
@@ -119,26 +119,26 @@ impl World {
             _ => {
                 let longest = [10, 500, 4_000, 30_000][self.rng.below(4)];
                 let ms = u64::try_from(self.rng.below(longest)).unwrap();
-                self.pass(ms);
+                self.advance(ms);
             }
         }
         self.check();
     }
 
-    fn pass(&mut self, ms: u64) {
-        let end = self.scene.now.mono_ms + ms;
+    fn advance(&mut self, ms: u64) {
+        let end = self.fixture.now.mono_ms + ms;
         // Fire one deadline at a time, to check the age of pending requests in between.
-        while let Some(at) = self.scene.group.next_deadline().filter(|at| *at <= end) {
-            let wait = at.saturating_sub(self.scene.now.mono_ms);
-            self.scene.wait(wait);
+        while let Some(at) = self.fixture.group.next_deadline().filter(|at| *at <= end) {
+            let wait = at.saturating_sub(self.fixture.now.mono_ms);
+            self.fixture.advance_clock(wait);
             let effects = self
-                .scene
+                .fixture
                 .group
-                .on_deadline(&self.scene.config, self.scene.now);
-            self.run(effects);
+                .on_deadline(&self.fixture.config, self.fixture.now);
+            self.apply_effects(effects);
             self.check();
         }
-        self.scene.wait(end - self.scene.now.mono_ms);
+        self.fixture.advance_clock(end - self.fixture.now.mono_ms);
         self.check();
     }
 
@@ -150,7 +150,7 @@ impl World {
             &["range"][..],
         ][self.rng.below(3)];
         let shape = match &client.instance {
-            Some(instance) => fixed(&client.member_id, instance),
+            Some(instance) => static_member(&client.member_id, instance),
             None => member(&client.member_id),
         };
         let join = Join {
@@ -161,14 +161,14 @@ impl World {
             supports_skip_assignment: self.rng.below(2) == 0,
             ..shape
         };
-        match self.scene.join(join) {
-            (Staged::Now(reply), effects) => {
-                self.run(effects);
+        match self.fixture.join(join) {
+            (Outcome::Now(reply), effects) => {
+                self.apply_effects(effects);
                 self.joined(n, reply);
             }
-            (Staged::Parked(token), effects) => {
+            (Outcome::Parked(token), effects) => {
                 self.park(token, n, true);
-                self.run(effects);
+                self.apply_effects(effects);
             }
         }
     }
@@ -193,15 +193,15 @@ impl World {
             protocol_name: None,
             assignments,
         };
-        let scene = &mut self.scene;
-        match scene.group.sync(&scene.config, sync, scene.now) {
-            (Staged::Now(reply), effects) => {
-                self.run(effects);
+        let fixture = &mut self.fixture;
+        match fixture.group.sync(&fixture.config, sync, fixture.now) {
+            (Outcome::Now(reply), effects) => {
+                self.apply_effects(effects);
                 self.synced(n, reply);
             }
-            (Staged::Parked(token), effects) => {
+            (Outcome::Parked(token), effects) => {
                 self.park(token, n, false);
-                self.run(effects);
+                self.apply_effects(effects);
             }
         }
     }
@@ -209,9 +209,12 @@ impl World {
     fn heartbeat(&mut self, n: usize) {
         let client = &self.clients[n];
         let caller = caller(&client.member_id, client.instance.as_deref());
-        let scene = &mut self.scene;
-        let beat = scene.group.heartbeat(caller, client.generation, scene.now);
-        if beat == Err(GroupError::UnknownMemberId) || beat == Err(GroupError::FencedInstanceId) {
+        let fixture = &mut self.fixture;
+        let result = fixture
+            .group
+            .heartbeat(caller, client.generation, fixture.now);
+        if result == Err(GroupError::UnknownMemberId) || result == Err(GroupError::FencedInstanceId)
+        {
             self.clients[n].member_id.clear();
         }
     }
@@ -223,63 +226,63 @@ impl World {
             Some(instance) if self.rng.below(2) == 0 => leaving("", Some(instance)),
             instance => leaving(&client.member_id, instance.as_deref()),
         };
-        let (_, effects) = self.scene.leave(&[leaving]);
-        self.run(effects);
+        let (_, effects) = self.fixture.leave(&[leaving]);
+        self.apply_effects(effects);
         self.clients[n].member_id.clear();
     }
 
     fn park(&mut self, token: Token, client: usize, join: bool) {
         let parked = Parked {
             client,
-            life: self.lives[client],
-            since_ms: self.scene.now.mono_ms,
+            incarnation: self.incarnations[client],
+            since_ms: self.fixture.now.mono_ms,
             join,
         };
         let before = self.parked.insert(token, parked);
         assert!(before.is_none(), "{token:?} twice");
     }
 
-    fn run(&mut self, effects: Effects) {
-        for answer in effects.answers {
-            let (token, join) = match &answer {
-                Answer::Join(token, _) => (*token, true),
-                Answer::Sync(token, _) => (*token, false),
+    fn apply_effects(&mut self, effects: Effects) {
+        for response in effects.answers {
+            let (token, join) = match &response {
+                DelayedResponse::Join(token, _) => (*token, true),
+                DelayedResponse::Sync(token, _) => (*token, false),
             };
             let parked = self.parked.remove(&token);
             let parked = parked.unwrap_or_else(|| panic!("{token:?} does not wait"));
             assert_eq!(parked.join, join, "an answer of the other kind");
-            if parked.life != self.lives[parked.client] {
+            if parked.incarnation != self.incarnations[parked.client] {
                 continue;
             }
-            match answer {
-                Answer::Join(_, reply) => self.joined(parked.client, reply),
-                Answer::Sync(_, reply) => self.synced(parked.client, reply),
+            match response {
+                DelayedResponse::Join(_, reply) => self.joined(parked.client, reply),
+                DelayedResponse::Sync(_, reply) => self.synced(parked.client, reply),
             }
         }
     }
 
     fn joined(&mut self, n: usize, reply: JoinReply) {
-        let who = (n, self.lives[n]);
+        let recipient = (n, self.incarnations[n]);
         let client = &mut self.clients[n];
         match reply {
             Ok(joined) => {
-                assert_eq!(joined.generation, self.scene.group.generation());
+                assert_eq!(joined.generation, self.fixture.group.generation());
                 let id = joined.member_id.to_string();
-                let given = *self.ids.entry(id).or_insert(who);
-                assert_eq!(given, who, "an id was given twice");
+                let given = *self.ids.entry(id).or_insert(recipient);
+                assert_eq!(given, recipient, "an id was given twice");
                 client.member_id = joined.member_id.to_string();
                 client.generation = joined.generation;
-                let leads = joined.leader == joined.member_id && !joined.skip_assignment;
+                let is_leader = joined.leader == joined.member_id && !joined.skip_assignment;
                 let members = joined.members.iter().map(|m| m.member_id.to_string());
-                client.to_assign = leads.then(|| members.collect());
+                client.to_assign = is_leader.then(|| members.collect());
             }
-            Err(refused) if refused.error == GroupError::MemberIdRequired => {
-                let id = refused.member_id.to_string();
-                let before = self.ids.insert(id.clone(), who);
+            Err(rejection) if rejection.error == GroupError::MemberIdRequired => {
+                let id = rejection.member_id.to_string();
+                let before = self.ids.insert(id.clone(), recipient);
                 assert_eq!(before, None, "an id was given twice");
                 client.member_id = id;
             }
-            Err(refused) => match refused.error {
+            Err(rejection) => match rejection.error {
                 GroupError::UnknownMemberId
                 | GroupError::FencedInstanceId
                 | GroupError::GroupMaxSizeReached => client.member_id.clear(),
@@ -293,17 +296,17 @@ impl World {
         let Ok(synced) = reply else {
             return;
         };
-        let seat = client.instance.clone();
-        let seat = seat.unwrap_or_else(|| client.member_id.clone());
+        let identity = client.instance.clone();
+        let identity = identity.unwrap_or_else(|| client.member_id.clone());
         for partition in synced.assignment {
             let key = (client.generation, partition);
-            let owner = self.owners.entry(key).or_insert_with(|| seat.clone());
-            assert_eq!(*owner, seat, "{key:?} belongs to two members");
+            let owner = self.owners.entry(key).or_insert_with(|| identity.clone());
+            assert_eq!(*owner, identity, "{key:?} belongs to two members");
         }
     }
 
     fn check(&mut self) {
-        let group = &self.scene.group;
+        let group = &self.fixture.group;
         assert!(
             group.generation() >= self.generation,
             "a generation went back"
@@ -330,7 +333,7 @@ impl World {
         if let Some(leader) = &group.leader {
             assert!(ids.contains(leader), "a leader that is no member");
         }
-        let now = self.scene.now.mono_ms;
+        let now = self.fixture.now.mono_ms;
         for (token, parked) in &self.parked {
             let age = now - parked.since_ms;
             assert!(age <= WAIT_MAX_MS, "{token:?} has waited {age} ms");
@@ -340,15 +343,15 @@ impl World {
     }
 
     /// With no further requests, every pending one gets a response and the group becomes empty.
-    fn fall_silent(&mut self) {
-        self.pass(600_000);
-        assert_eq!(self.scene.group.state(), ClassicState::Empty);
+    fn expire_all_members(&mut self) {
+        self.advance(600_000);
+        assert_eq!(self.fixture.group.state(), ClassicState::Empty);
         assert!(self.parked.is_empty(), "{:?}", self.parked);
     }
 }
 
 #[test]
-fn whatever_members_do_the_group_keeps_its_promises() {
+fn invariants_hold_under_random_requests() {
     let seed = std::env::var("GROUP_SEED").ok();
     let seeds = match seed.map(|seed| seed.parse::<u64>().unwrap()) {
         Some(seed) => seed..seed + 1,
@@ -360,7 +363,7 @@ fn whatever_members_do_the_group_keeps_its_promises() {
         for _ in 0..STEPS {
             world.step();
         }
-        world.fall_silent();
+        world.expire_all_members();
         generations += i64::from(world.generation);
         shared += world.owners.len();
     }

@@ -12,7 +12,7 @@ pub const PENDING_MAX: usize = 65_536;
 /// Approximate memory limit for one group's pending members, in bytes.
 pub const PENDING_BYTES_MAX: usize = 16 << 20;
 /// Fixed memory overhead per entry, in bytes.
-const ENTRY: usize = 256;
+const ENTRY_OVERHEAD: usize = 256;
 
 /// Pending members, by id and by age.
 #[derive(Debug, Clone, Default)]
@@ -39,7 +39,7 @@ impl Pending {
 
     /// Adds a pending member. Its ID must be new.
     pub(super) fn insert(&mut self, id: MemberId) {
-        self.bytes += ENTRY + id.as_str().len();
+        self.bytes += ENTRY_OVERHEAD + id.as_str().len();
         self.by_age.insert(self.next, id.clone());
         self.by_id.insert(id, self.next);
         self.next += 1;
@@ -61,7 +61,7 @@ impl Pending {
             return false;
         };
         self.by_age.remove(&age);
-        self.bytes -= ENTRY + id.as_str().len();
+        self.bytes -= ENTRY_OVERHEAD + id.as_str().len();
         true
     }
 

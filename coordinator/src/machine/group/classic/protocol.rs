@@ -38,7 +38,8 @@ impl fmt::Display for MemberId {
     }
 }
 
-/// Identifies a parked request within its group. A later [`Answer`] carries the same token.
+/// Identifies a parked request within its group. A later [`DelayedResponse`] carries the same
+/// token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Token(pub u64);
 
@@ -128,7 +129,7 @@ pub struct JoinedMember {
 const REASON_MAX: usize = 255;
 
 /// A client's reason, for the log.
-pub(super) fn reason_told(reason: Option<&str>) -> String {
+pub(super) fn reason_for_log(reason: Option<&str>) -> String {
     let reason = reason.unwrap_or("not provided");
     reason.chars().take(REASON_MAX).collect()
 }
@@ -154,7 +155,7 @@ pub struct Joined {
 
 /// A rejected JoinGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinRefused {
+pub struct JoinRejected {
     /// The reason.
     pub error: GroupError,
     /// The member ID in the response. With `MEMBER_ID_REQUIRED (79)`, it is the ID to rejoin with.
@@ -162,7 +163,7 @@ pub struct JoinRefused {
 }
 
 /// A JoinGroup response.
-pub type JoinReply = Result<Joined, JoinRefused>;
+pub type JoinReply = Result<Joined, JoinRejected>;
 
 /// A successful SyncGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -180,7 +181,7 @@ pub type SyncReply = Result<Synced, GroupError>;
 
 /// The outcome of a request that may have to wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Staged<R> {
+pub enum Outcome<R> {
     /// The response is ready.
     Now(R),
     /// The response comes in later effects, or in those of this same call.
@@ -189,7 +190,7 @@ pub enum Staged<R> {
 
 /// The response to a parked request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum DelayedResponse {
     /// A JoinGroup response.
     Join(Token, JoinReply),
     /// A SyncGroup response.
@@ -198,7 +199,7 @@ pub enum Answer {
 
 /// A group event to log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fact {
+pub enum GroupEvent {
     /// A rebalance begins.
     Rebalancing {
         /// The generation that ends.
@@ -253,9 +254,9 @@ pub enum Fact {
 #[must_use]
 pub struct Effects {
     /// Responses to send to parked requests.
-    pub answers: Vec<Answer>,
+    pub answers: Vec<DelayedResponse>,
     /// Events to log.
-    pub facts: Vec<Fact>,
+    pub facts: Vec<GroupEvent>,
 }
 
 /// Settings for classic groups.

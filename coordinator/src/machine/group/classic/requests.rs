@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::TimerKey;
-use super::protocol::reason_told;
+use super::protocol::reason_for_log;
 use super::{
-    Answer, Caller, ClassicConfig, ClassicGroup, ClassicState, Effects, Fact, Leaving, MemberId,
-    Staged, Sync, SyncReply, Synced, Turn,
+    CallContext, Caller, ClassicConfig, ClassicGroup, ClassicState, DelayedResponse, Effects,
+    GroupEvent, Leaving, MemberId, Outcome, Sync, SyncReply, Synced,
 };
 use crate::machine::group::{GroupError, Now};
 
@@ -20,20 +20,20 @@ impl ClassicGroup {
         config: &ClassicConfig,
         sync: Sync<'_>,
         now: Now,
-    ) -> (Staged<SyncReply>, Effects) {
-        let mut turn = Turn::new(config, now);
-        let staged = match self.check_sync(&sync) {
-            Ok(()) => self.sync_in(sync, &mut turn),
-            Err(error) => Staged::Now(Err(error)),
+    ) -> (Outcome<SyncReply>, Effects) {
+        let mut ctx = CallContext::new(config, now);
+        let outcome = match self.check_sync(&sync) {
+            Ok(()) => self.handle_sync(sync, &mut ctx),
+            Err(error) => Outcome::Now(Err(error)),
         };
-        (staged, turn.effects)
+        (outcome, ctx.effects)
     }
 
     /// The approximate number of bytes that the leader's assignments add.
     pub fn sync_growth(&self, sync: &Sync<'_>) -> usize {
-        let brought = sync.assignments.iter();
-        let brought: usize = brought.map(|(_, assignment)| assignment.len()).sum();
-        brought.saturating_sub(self.members.assigned_bytes())
+        let sizes = sync.assignments.iter();
+        let sizes: usize = sizes.map(|(_, assignment)| assignment.len()).sum();
+        sizes.saturating_sub(self.members.assigned_bytes())
     }
 
     fn check_sync(&self, sync: &Sync<'_>) -> Result<(), GroupError> {
@@ -46,9 +46,9 @@ impl ClassicGroup {
         if sync.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        let differs = |told: Option<&str>, have: &Option<Arc<str>>| {
-            let both = told.zip(have.as_deref());
-            both.is_some_and(|(told, have)| told != have)
+        let differs = |requested: Option<&str>, current: &Option<Arc<str>>| {
+            let both = requested.zip(current.as_deref());
+            both.is_some_and(|(requested, current)| requested != current)
         };
         if differs(sync.protocol_type, &self.protocol_type)
             || differs(sync.protocol_name, &self.protocol_name)
@@ -58,7 +58,7 @@ impl ClassicGroup {
         Ok(())
     }
 
-    fn sync_in(&mut self, sync: Sync<'_>, turn: &mut Turn<'_>) -> Staged<SyncReply> {
+    fn handle_sync(&mut self, sync: Sync<'_>, ctx: &mut CallContext<'_>) -> Outcome<SyncReply> {
         let id = sync.caller.member_id;
         match self.state {
             ClassicState::CompletingRebalance => {
@@ -66,34 +66,37 @@ impl ClassicGroup {
                 let member = self.members.get_mut(id);
                 let old = member.and_then(|member| member.parked_sync.replace(token));
                 if let Some(old) = old {
-                    turn.answer(Answer::Sync(old, Err(GroupError::RebalanceInProgress)));
+                    ctx.respond(DelayedResponse::Sync(
+                        old,
+                        Err(GroupError::RebalanceInProgress),
+                    ));
                 }
-                self.has_synced(id);
-                let leads = self.leader.as_ref().is_some_and(|l| l.as_str() == id);
-                if leads {
-                    self.assign(sync.assignments, turn);
+                self.mark_synced(id);
+                let is_leader = self.leader.as_ref().is_some_and(|l| l.as_str() == id);
+                if is_leader {
+                    self.assign(sync.assignments, ctx);
                 }
-                Staged::Parked(token)
+                Outcome::Parked(token)
             }
             ClassicState::Stable => {
-                self.has_synced(id);
-                Staged::Now(Ok(self.synced(id)))
+                self.mark_synced(id);
+                Outcome::Now(Ok(self.synced(id)))
             }
-            ClassicState::PreparingRebalance => Staged::Now(Err(GroupError::RebalanceInProgress)),
+            ClassicState::PreparingRebalance => Outcome::Now(Err(GroupError::RebalanceInProgress)),
             ClassicState::Empty | ClassicState::Dead => {
-                Staged::Now(Err(GroupError::UnknownMemberId))
+                Outcome::Now(Err(GroupError::UnknownMemberId))
             }
         }
     }
 
-    fn has_synced(&mut self, id: &str) {
+    fn mark_synced(&mut self, id: &str) {
         self.pending_sync.remove(id);
         if self.pending_sync.is_empty() {
             self.timers.cancel(TimerKey::Sync);
         }
     }
 
-    fn assign(&mut self, assignments: Vec<(Arc<str>, Bytes)>, turn: &mut Turn<'_>) {
+    fn assign(&mut self, assignments: Vec<(Arc<str>, Bytes)>, ctx: &mut CallContext<'_>) {
         let mut assignments: BTreeMap<Arc<str>, Bytes> = assignments.into_iter().collect();
         let mut unassigned = 0;
         for id in self.members.ids() {
@@ -103,15 +106,15 @@ impl ClassicGroup {
                 .assign(id.as_str(), assignment.unwrap_or_default());
         }
         if unassigned > 0 {
-            turn.fact(Fact::Unassigned {
+            ctx.emit(GroupEvent::Unassigned {
                 generation: self.generation,
                 members: unassigned,
             });
         }
-        self.propagate(None, turn);
-        self.enter(ClassicState::Stable, turn.now);
-        self.complete();
-        turn.fact(Fact::Stable {
+        self.propagate_assignment(None, ctx);
+        self.transition_to(ClassicState::Stable, ctx.now);
+        self.record_completed();
+        ctx.emit(GroupEvent::Stable {
             generation: self.generation,
         });
     }
@@ -154,27 +157,31 @@ impl ClassicGroup {
         now: Now,
     ) -> (Result<Vec<Result<(), GroupError>>, GroupError>, Effects) {
         if self.state == ClassicState::Dead {
-            let refused = Err(GroupError::CoordinatorNotAvailable);
-            return (refused, Effects::default());
+            let rejection = Err(GroupError::CoordinatorNotAvailable);
+            return (rejection, Effects::default());
         }
-        let mut turn = Turn::new(config, now);
+        let mut ctx = CallContext::new(config, now);
         let outcomes: Vec<_> = leaving
             .iter()
-            .map(|leaving| self.leave_one(leaving, &mut turn))
+            .map(|leaving| self.leave_one(leaving, &mut ctx))
             .collect();
         if outcomes.iter().any(Result::is_ok) {
             match self.state {
                 ClassicState::Stable | ClassicState::CompletingRebalance => {
-                    self.rebalance_or_complete("members left".to_owned(), &mut turn);
+                    self.rebalance_or_complete("members left".to_owned(), &mut ctx);
                 }
-                ClassicState::PreparingRebalance => self.maybe_complete_join(&mut turn),
+                ClassicState::PreparingRebalance => self.maybe_complete_join(&mut ctx),
                 ClassicState::Empty | ClassicState::Dead => {}
             }
         }
-        (Ok(outcomes), turn.effects)
+        (Ok(outcomes), ctx.effects)
     }
 
-    fn leave_one(&mut self, leaving: &Leaving, turn: &mut Turn<'_>) -> Result<(), GroupError> {
+    fn leave_one(
+        &mut self,
+        leaving: &Leaving,
+        ctx: &mut CallContext<'_>,
+    ) -> Result<(), GroupError> {
         let instance = leaving.instance_id.as_deref();
         let id = if leaving.member_id.is_empty() {
             let found = instance.and_then(|instance| self.members.by_instance(instance));
@@ -189,9 +196,9 @@ impl ClassicGroup {
             }
             id
         };
-        self.remove(id.as_str(), turn);
-        let reason = reason_told(leaving.reason.as_deref());
-        turn.fact(Fact::Removed {
+        self.remove(id.as_str(), ctx);
+        let reason = reason_for_log(leaving.reason.as_deref());
+        ctx.emit(GroupEvent::Removed {
             member: id,
             reason: format!("the member left the group: {reason}"),
         });

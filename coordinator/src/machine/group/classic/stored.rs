@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::member::Member;
-use super::{ClassicConfig, ClassicGroup, ClassicState, Effects, Join, MemberId, Protocol, Turn};
+use super::{
+    CallContext, ClassicConfig, ClassicGroup, ClassicState, Effects, Join, MemberId, Protocol,
+};
 use crate::machine::group::Now;
 
 /// The most bytes that members may take in the group's file. A larger group is stored without
@@ -62,12 +64,12 @@ impl ClassicGroup {
     /// Builds a classic group from a downgraded consumer group, and starts a rebalance. The initial
     /// generation must not be stored, because some partitions have no owner in it.
     pub(crate) fn resume(from: Generation, config: &ClassicConfig, now: Now) -> (Self, Effects) {
-        let (mut group, mut turn) = (Self::new(now), Turn::new(config, now));
+        let (mut group, mut ctx) = (Self::new(now), CallContext::new(config, now));
         group.restore(&Arc::new(from), &"consumer".into(), None, now);
         group.completed = None;
         let reason = "only members with the classic protocol are left";
-        group.rebalance_or_complete(reason.to_owned(), &mut turn);
-        (group, turn.effects)
+        group.rebalance_or_complete(reason.to_owned(), &mut ctx);
+        (group, ctx.effects)
     }
 
     fn stored(&self, member: &Member) -> StoredMember {
@@ -85,7 +87,7 @@ impl ClassicGroup {
     }
 
     /// Records the current generation as completed. The group must be Stable or Empty.
-    pub(super) fn complete(&mut self) {
+    pub(super) fn record_completed(&mut self) {
         let members = self.members.iter().map(|member| self.stored(member));
         let mut members: Vec<_> = members.collect();
         if members.iter().map(StoredMember::bytes).sum::<usize>() > STORED_BYTES_MAX {

@@ -63,15 +63,15 @@ struct Pool<'a> {
 impl<'a> Input<'a> {
     /// Adds a subscription, and returns its index.
     pub(super) fn subscription(&mut self, topics: impl Iterator<Item = Topic>) -> usize {
-        let place = self.members.len();
+        let index = self.members.len();
         self.members.push(Vec::new());
         for topic in topics {
             let subscriptions = self.topics.entry(topic).or_default();
-            if subscriptions.last() != Some(&place) {
-                subscriptions.push(place);
+            if subscriptions.last() != Some(&index) {
+                subscriptions.push(index);
             }
         }
-        place
+        index
     }
 
     pub(super) fn member(&mut self, subscription: usize, target: &'a Partitions) {
@@ -115,9 +115,9 @@ fn uniform(pools: &mut [Pool<'_>], before: &[&Partitions]) {
         .map(|it| it.keep(&owners, &mut loads))
         .collect();
     for (pool, free) in pools.iter_mut().zip(free).filter(|it| !it.1.is_empty()) {
-        let mut takers = pool.takers(&loads);
+        let mut recipients = pool.load_heap(&loads);
         for partition in free {
-            pool.give(partition, &mut takers, &mut loads);
+            pool.give(partition, &mut recipients, &mut loads);
         }
     }
     for _ in 0..PASSES_MAX {
@@ -129,7 +129,7 @@ fn uniform(pools: &mut [Pool<'_>], before: &[&Partitions]) {
 }
 
 /// Members with their loads, the least loaded first.
-type Takers = BinaryHeap<Reverse<(usize, usize)>>;
+type LoadHeap = BinaryHeap<Reverse<(usize, usize)>>;
 
 impl Pool<'_> {
     fn subscribers(&self) -> impl Iterator<Item = usize> {
@@ -148,8 +148,8 @@ impl Pool<'_> {
         for (topic, count) in &self.topics {
             let mut partitions = (0..).map(|number| (*topic, number));
             let count = *count as usize;
-            for (place, member) in members.iter().enumerate().take(count) {
-                let size = count / members.len() + usize::from(place < count % members.len());
+            for (index, member) in members.iter().enumerate().take(count) {
+                let size = count / members.len() + usize::from(index < count % members.len());
                 let share = self.shares.entry(*member).or_default();
                 share.extend(partitions.by_ref().take(size));
             }
@@ -180,14 +180,14 @@ impl Pool<'_> {
         free
     }
 
-    fn takers(&self, loads: &[usize]) -> Takers {
+    fn load_heap(&self, loads: &[usize]) -> LoadHeap {
         self.subscribers()
             .map(|it| Reverse((loads[it], it)))
             .collect()
     }
 
-    fn give(&mut self, partition: Partition, takers: &mut Takers, loads: &mut [usize]) {
-        if let Some(mut least) = takers.peek_mut() {
+    fn give(&mut self, partition: Partition, recipients: &mut LoadHeap, loads: &mut [usize]) {
+        if let Some(mut least) = recipients.peek_mut() {
             let Reverse((load, member)) = &mut *least;
             *load += 1;
             loads[*member] += 1;
@@ -198,17 +198,17 @@ impl Pool<'_> {
     /// Moves partitions from the most loaded holder to the least loaded subscriber, while the two
     /// differ by more than one. Returns how many it moved.
     fn balance(&mut self, loads: &mut [usize]) -> usize {
-        let mut givers: BinaryHeap<_> = self.shares.keys().map(|it| (loads[*it], *it)).collect();
-        let (mut takers, mut moves) = (self.takers(loads), 0);
-        while let Some((most, giver)) = givers.pop()
-            && takers
+        let mut donors: BinaryHeap<_> = self.shares.keys().map(|it| (loads[*it], *it)).collect();
+        let (mut recipients, mut moves) = (self.load_heap(loads), 0);
+        while let Some((most, donor)) = donors.pop()
+            && recipients
                 .peek()
                 .is_some_and(|Reverse((least, _))| most > least + 1)
         {
-            if let Some(partition) = self.shares.get_mut(&giver).and_then(Vec::pop) {
-                loads[giver] -= 1;
-                givers.push((most - 1, giver));
-                self.give(partition, &mut takers, loads);
+            if let Some(partition) = self.shares.get_mut(&donor).and_then(Vec::pop) {
+                loads[donor] -= 1;
+                donors.push((most - 1, donor));
+                self.give(partition, &mut recipients, loads);
                 moves += 1;
             }
         }

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::roster::by_name;
-use super::{ClassicMember, ConsumerError, ConsumerGroup, Member, Partitions, Subscription, Turn};
+use super::{
+    CallContext, ClassicMember, ConsumerError, ConsumerGroup, Member, Partitions, Subscription,
+};
 use crate::machine::group::GroupError;
 use crate::machine::group::classic::{
-    Caller, Join, JoinRefused, JoinReply, Joined, Leaving, MemberId, Protocol, Sync, SyncReply,
+    Caller, Join, JoinRejected, JoinReply, Joined, Leaving, MemberId, Protocol, Sync, SyncReply,
     Synced,
 };
 use crate::machine::group::subscription::{self, ByTopic};
@@ -20,17 +22,15 @@ impl ConsumerGroup {
         &mut self,
         join: &Join,
         unique: impl FnOnce() -> String,
-        turn: &mut Turn<'_>,
+        ctx: &mut CallContext<'_>,
     ) -> JoinReply {
         let id = if join.member_id.is_empty() {
             unique().into()
         } else {
             join.member_id.clone()
         };
-        let joined = self
-            .join_as(&id, join, turn)
-            .map_err(ConsumerError::classic);
-        let member = joined.map_err(|error| JoinRefused {
+        let joined = self.join_as(&id, join, ctx).map_err(ConsumerError::classic);
+        let member = joined.map_err(|error| JoinRejected {
             error,
             member_id: match error {
                 GroupError::MemberIdRequired => id.clone(),
@@ -52,23 +52,23 @@ impl ConsumerGroup {
         &mut self,
         id: &Arc<str>,
         join: &Join,
-        turn: &mut Turn<'_>,
+        ctx: &mut CallContext<'_>,
     ) -> Result<Arc<Member>, ConsumerError> {
         let caller = Caller {
             member_id: id,
             instance_id: join.instance_id.as_deref(),
         };
-        if !turn.config.may_upgrade && !turn.config.may_downgrade {
+        if !ctx.config.may_upgrade && !ctx.config.may_downgrade {
             return Err(GroupError::InconsistentGroupProtocol.into());
         }
-        self.check_size(caller, turn)?;
+        self.check_size(caller, ctx)?;
         let is_supported =
             &*join.protocol_type == "consumer" && self.common_protocol(&join.protocols).is_some();
         let classic = ClassicMember {
             session_timeout_ms: join.session_timeout_ms,
             protocols: join.protocols.clone(),
         };
-        let described = classic.into_member(turn).filter(|_| is_supported);
+        let described = classic.into_member(ctx).filter(|_| is_supported);
         let (described, owned) = described.ok_or(GroupError::InconsistentGroupProtocol)?;
         let old = match (join.member_id.is_empty(), caller.instance_id) {
             (true, None) if join.requires_member_id => Err(GroupError::MemberIdRequired)?,
@@ -87,11 +87,11 @@ impl ConsumerGroup {
             classic: described.classic,
             ..old.as_deref().cloned().unwrap_or_default()
         };
-        self.update(old.as_deref(), member, (0, None), turn)?;
+        self.update(old.as_deref(), member, (0, None), ctx)?;
         let member = self.reconcile(id, 0, Some(&owned))?;
         // The member now has a full rebalance timeout to send SyncGroup.
         self.stop_rebalance_timeout(id);
-        self.start_rebalance_timeout(&member, turn);
+        self.start_rebalance_timeout(&member, ctx);
         Ok(member)
     }
 
@@ -104,7 +104,7 @@ impl ConsumerGroup {
         names.find(|name| members.clone().all(|it| supports(it, name)))
     }
 
-    pub(crate) fn classic_sync(&mut self, sync: &Sync<'_>, turn: &Turn<'_>) -> SyncReply {
+    pub(crate) fn classic_sync(&mut self, sync: &Sync<'_>, ctx: &CallContext<'_>) -> SyncReply {
         let member = self.classic_member(sync.caller, sync.generation)?;
         let name = member.protocols().first().map(|it| it.name.clone());
         if sync.protocol_type.is_some_and(|it| it != "consumer")
@@ -116,15 +116,15 @@ impl ConsumerGroup {
         }
         // A member that is revoking must get its assignment, to learn which partitions to revoke.
         if member.epoch < self.roster.assignment_epoch && member.revoking.is_empty() {
-            self.start_rebalance_timeout(&member, turn);
+            self.start_rebalance_timeout(&member, ctx);
             return Err(GroupError::RebalanceInProgress);
         }
         self.stop_rebalance_timeout(&member.id);
-        self.restart_session(&member, turn);
+        self.restart_session(&member, ctx);
         Ok(Synced {
             protocol_type: Some("consumer".into()),
             protocol_name: name,
-            assignment: member.classic_assignment(turn),
+            assignment: member.classic_assignment(ctx),
         })
     }
 
@@ -132,20 +132,20 @@ impl ConsumerGroup {
         &mut self,
         caller: Caller<'_>,
         generation: i32,
-        turn: &mut Turn<'_>,
+        ctx: &mut CallContext<'_>,
     ) -> Result<(), GroupError> {
         self.classic_member(caller, generation)?;
-        self.update_targets(turn);
+        self.update_targets(ctx);
         let member = self.find(caller)?.clone();
-        self.restart_session(&member, turn);
+        self.restart_session(&member, ctx);
         let mut missing = (member.target.iter()).filter(|it| !member.assigned.contains_key(it));
         let is_waiting = member.epoch == self.roster.assignment_epoch
             && member.revoking.is_empty()
             && missing.any(|it| self.held.contains(it));
-        if self.roster.has_settled(&member) || is_waiting {
+        if self.roster.is_reconciled(&member) || is_waiting {
             return Ok(());
         }
-        self.start_rebalance_timeout(&member, turn);
+        self.start_rebalance_timeout(&member, ctx);
         Err(GroupError::RebalanceInProgress)
     }
 
@@ -153,7 +153,7 @@ impl ConsumerGroup {
     pub(crate) fn classic_leave(
         &mut self,
         leaving: &Leaving,
-        turn: &mut Turn<'_>,
+        ctx: &mut CallContext<'_>,
     ) -> Result<(), GroupError> {
         let (member_id, instance_id) = (&*leaving.member_id, leaving.instance_id.as_deref());
         let member = match member_id {
@@ -165,7 +165,7 @@ impl ConsumerGroup {
                 instance_id,
             }),
         };
-        self.remove(&member?.id.clone(), "the member left the group", turn);
+        self.remove(&member?.id.clone(), "the member left the group", ctx);
         Ok(())
     }
 
@@ -185,7 +185,7 @@ impl ConsumerGroup {
 impl ClassicMember {
     /// Builds a member and its owned partitions from the protocol metadata. Returns `None` if the
     /// metadata is not a consumer subscription.
-    pub(super) fn into_member(self, turn: &Turn<'_>) -> Option<(Member, Partitions)> {
+    pub(super) fn into_member(self, ctx: &CallContext<'_>) -> Option<(Member, Partitions)> {
         let subscribed = subscription::subscribed(&self.protocols.first()?.metadata)?;
         let names = subscribed.topics.into_iter().map(Arc::from).collect();
         let member = Member {
@@ -194,24 +194,24 @@ impl ClassicMember {
             classic: Some(self),
             ..Member::default()
         };
-        Some((member, existing(subscribed.owned, turn)))
+        Some((member, existing_partitions(subscribed.owned, ctx)))
     }
 }
 
 impl Member {
-    pub(super) fn classic_assignment(&self, turn: &Turn<'_>) -> Bytes {
+    pub(super) fn classic_assignment(&self, ctx: &CallContext<'_>) -> Bytes {
         let metadata = self.protocols().first().map_or(&[][..], |it| &it.metadata);
         subscription::assignment(
             metadata,
-            &by_name(self.assigned.keys().copied(), turn.topics),
+            &by_name(self.assigned.keys().copied(), ctx.topics),
         )
     }
 }
 
 /// Converts topic names to IDs, dropping partitions that do not exist.
-pub(super) fn existing(named: ByTopic, turn: &Turn<'_>) -> Partitions {
+pub(super) fn existing_partitions(named: ByTopic, ctx: &CallContext<'_>) -> Partitions {
     let topics = named.into_iter().filter_map(|(name, numbers)| {
-        let (id, count) = turn.topics.find(&name)?;
+        let (id, count) = ctx.topics.find(&name)?;
         let exists = move |number: &i32| u32::try_from(*number).is_ok_and(|it| it < count);
         Some(numbers.into_iter().filter(exists).map(move |it| (id, it)))
     });

@@ -2,19 +2,22 @@
 
 use std::sync::Arc;
 
-use super::classic_members::existing;
-use super::{BYTES_MAX, ClassicMember, ConsumerError, ConsumerGroup, Member, Roster, Turn};
+use super::classic_members::existing_partitions;
+use super::{BYTES_MAX, CallContext, ClassicMember, ConsumerError, ConsumerGroup, Member, Roster};
 use crate::machine::group::classic::{ClassicGroup, Generation, StoredMember};
 use crate::machine::group::subscription;
 
 impl ConsumerGroup {
     /// Upgrades a classic group. Its generation becomes the group, assignment and member epochs.
-    pub(crate) fn upgraded(from: &ClassicGroup, turn: &Turn<'_>) -> Result<Self, ConsumerError> {
+    pub(crate) fn upgraded(
+        from: &ClassicGroup,
+        ctx: &CallContext<'_>,
+    ) -> Result<Self, ConsumerError> {
         let reject = ConsumerError::Classic;
-        let mut group = Self::new(turn.now);
+        let mut group = Self::new(ctx.now);
         if from.members().next().is_none() {
             return Ok(group);
-        } else if !turn.config.may_upgrade {
+        } else if !ctx.config.may_upgrade {
             return Err(reject("group.consumer.migration.policy forbids an upgrade"));
         } else if !from.uses_consumer_protocol() {
             return Err(reject("its members are not consumers"));
@@ -34,8 +37,8 @@ impl ConsumerGroup {
                 .or_else(|| subscription::partitions(&stored.assignment).filter(|_| is_sticky));
             let unknown = reject("its assignor uses user data or an unknown format");
             let ((member, owns), assigned) =
-                classic.into_member(turn).zip(assigned).ok_or(unknown)?;
-            claims.push((members.len(), existing(assigned, turn)));
+                classic.into_member(ctx).zip(assigned).ok_or(unknown)?;
+            claims.push((members.len(), existing_partitions(assigned, ctx)));
             owned.push((members.len(), owns));
             members.push(Member {
                 id: stored.id,
@@ -49,26 +52,26 @@ impl ConsumerGroup {
             });
         }
         // During a cooperative rebalance, a member may still own partitions that are unassigned.
-        for (place, partitions) in claims.into_iter().chain(owned) {
+        for (index, partitions) in claims.into_iter().chain(owned) {
             for partition in partitions.into_iter().filter(|it| group.held.insert(*it)) {
-                members[place].target.insert(partition);
-                members[place].assigned.insert(partition, epoch);
+                members[index].target.insert(partition);
+                members[index].assigned.insert(partition, epoch);
             }
         }
         for member in members {
-            group.restart_session(&member, turn);
+            group.restart_session(&member, ctx);
             group.put(&member.id.clone(), member);
         }
-        if group.roster.members.len() > turn.config.max_size || group.bytes > BYTES_MAX {
+        if group.roster.members.len() > ctx.config.max_size || group.bytes > BYTES_MAX {
             return Err(reject("it is too large for a consumer group"));
         }
         Ok(group)
     }
 
     /// The generation for a downgrade to a classic group, once only classic members are left.
-    pub(crate) fn downgraded(&self, max_size: usize, turn: &Turn<'_>) -> Option<Generation> {
+    pub(crate) fn downgraded(&self, max_size: usize, ctx: &CallContext<'_>) -> Option<Generation> {
         let members = &self.roster.members;
-        if !turn.config.may_downgrade
+        if !ctx.config.may_downgrade
             || self.classic_members < members.len()
             || members.len() > max_size
         {
@@ -87,7 +90,7 @@ impl ConsumerGroup {
                 session_timeout_ms: member.classic.as_ref()?.session_timeout_ms,
                 rebalance_timeout_ms: member.rebalance_timeout_ms,
                 metadata: chosen.metadata.clone(),
-                assignment: member.classic_assignment(turn),
+                assignment: member.classic_assignment(ctx),
             })
         });
         Some(Generation {

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use super::roster::{AWAY, bytes_of};
+use super::roster::{STATIC_LEAVE_EPOCH, bytes_of};
 use super::{
-    BYTES_MAX, Beat, ConsumerError, ConsumerGroup, Heartbeat, Member, Resolved, Subscription, Turn,
+    BYTES_MAX, CallContext, ConsumerError, ConsumerGroup, Heartbeat, HeartbeatReply, Member,
+    Resolved, Subscription,
 };
 use crate::machine::group::GroupError;
-use crate::machine::group::classic::{Caller, Fact, MemberId};
+use crate::machine::group::classic::{Caller, GroupEvent, MemberId};
 
 /// The heartbeat interval of a member that waits for a target, or for others to revoke partitions.
 const WAITING_INTERVAL_MS: u32 = 500;
@@ -61,28 +62,28 @@ impl ConsumerGroup {
     pub fn heartbeat(
         &mut self,
         request: &Heartbeat,
-        turn: &mut Turn<'_>,
-    ) -> Result<Beat, ConsumerError> {
+        ctx: &mut CallContext<'_>,
+    ) -> Result<HeartbeatReply, ConsumerError> {
         if request.epoch < 0 {
-            return self.leave(request, turn);
+            return self.leave(request, ctx);
         }
-        self.check_size(request.caller(), turn)?;
+        self.check_size(request.caller(), ctx)?;
         let old = self.identify(request)?;
         let member = request.applied_to(old.as_deref().unwrap_or(&Member::default()));
-        let resolved = self.resolution(&member, request, turn)?;
-        self.update(old.as_deref(), member, (request.epoch, resolved), turn)?;
+        let resolved = self.resolution(&member, request, ctx)?;
+        self.update(old.as_deref(), member, (request.epoch, resolved), ctx)?;
         let owned = request.owned.as_ref();
         let member = self.reconcile(&request.member_id, request.epoch, owned)?;
         if !member.revoking.is_empty() {
-            self.start_rebalance_timeout(&member, turn);
+            self.start_rebalance_timeout(&member, ctx);
         }
         let is_known = old.is_some_and(|old| {
             old.epoch == request.epoch && old.assigned.keys().eq(member.assigned.keys())
         });
         let is_waiting = self.roster.epoch > self.roster.assignment_epoch
-            || (member.revoking.is_empty() && !self.roster.has_settled(&member));
-        let interval_ms = turn.timing.heartbeat_interval_ms;
-        Ok(Beat {
+            || (member.revoking.is_empty() && !self.roster.is_reconciled(&member));
+        let interval_ms = ctx.timing.heartbeat_interval_ms;
+        Ok(HeartbeatReply {
             epoch: member.epoch,
             interval_ms: if is_waiting {
                 interval_ms.min(WAITING_INTERVAL_MS)
@@ -94,18 +95,22 @@ impl ConsumerGroup {
         })
     }
 
-    fn leave(&mut self, request: &Heartbeat, turn: &mut Turn<'_>) -> Result<Beat, ConsumerError> {
+    fn leave(
+        &mut self,
+        request: &Heartbeat,
+        ctx: &mut CallContext<'_>,
+    ) -> Result<HeartbeatReply, ConsumerError> {
         let mut member = Member::clone(self.find(request.caller())?);
-        if request.epoch == AWAY {
-            member.epoch = AWAY;
+        if request.epoch == STATIC_LEAVE_EPOCH {
+            member.epoch = STATIC_LEAVE_EPOCH;
             member.revoking.clear();
             member.assigned.values_mut().for_each(|epoch| *epoch = 0);
             self.stop_rebalance_timeout(&member.id);
             self.put(&request.member_id, member);
         } else {
-            self.remove(&member.id, "the member left the group", turn);
+            self.remove(&member.id, "the member left the group", ctx);
         }
-        Ok(Beat {
+        Ok(HeartbeatReply {
             epoch: request.epoch,
             interval_ms: 0,
             assignment: None,
@@ -115,12 +120,12 @@ impl ConsumerGroup {
     pub(super) fn check_size(
         &self,
         caller: Caller<'_>,
-        turn: &Turn<'_>,
+        ctx: &CallContext<'_>,
     ) -> Result<(), ConsumerError> {
         let members = &self.roster.members;
         let is_known = members.contains_key(caller.member_id)
             || self.static_member(caller.instance_id).is_some();
-        if !is_known && members.len() >= turn.config.max_size {
+        if !is_known && members.len() >= ctx.config.max_size {
             return Err(ConsumerError::Full("group.consumer.max.size"));
         }
         Ok(())
@@ -131,7 +136,7 @@ impl ConsumerGroup {
         if request.epoch == 0 {
             let old = self.predecessor(request.caller())?;
             let is_in_use = |it: &Arc<Member>| {
-                it.id != request.member_id && it.epoch != AWAY && !it.is_classic()
+                it.id != request.member_id && it.epoch != STATIC_LEAVE_EPOCH && !it.is_classic()
             };
             if old.as_ref().is_some_and(is_in_use) {
                 return Err(ConsumerError::UnreleasedInstanceId);
@@ -167,21 +172,21 @@ impl ConsumerGroup {
         &self,
         member: &Member,
         request: &'a Heartbeat,
-        turn: &Turn<'_>,
+        ctx: &CallContext<'_>,
     ) -> Result<Option<&'a Resolved>, ConsumerError> {
         let Some(regex) = &member.subscription.regex else {
             return Ok(None);
         };
-        let brought = request.resolved.as_ref().filter(|it| it.regex == *regex);
+        let supplied = request.resolved.as_ref().filter(|it| it.regex == *regex);
         let is_fresh = self.resolved.get(regex).is_some_and(|(revision, at)| {
-            let age = turn.now.mono_ms.saturating_sub(*at);
-            age < turn.config.regex_refresh_ms
-                && (*revision == turn.topics.revision() || age < RESOLVE_INTERVAL_MS)
+            let age = ctx.now.mono_ms.saturating_sub(*at);
+            age < ctx.config.regex_refresh_ms
+                && (*revision == ctx.topics.revision() || age < RESOLVE_INTERVAL_MS)
         });
-        if brought.is_none() && !is_fresh {
+        if supplied.is_none() && !is_fresh {
             return Err(ConsumerError::Unresolved(regex.clone()));
         }
-        Ok(brought)
+        Ok(supplied)
     }
 
     /// Stores a member's fields from a request with `epoch`, and updates the target assignment.
@@ -190,70 +195,70 @@ impl ConsumerGroup {
         old: Option<&Member>,
         mut member: Member,
         (epoch, resolved): (i32, Option<&Resolved>),
-        turn: &mut Turn<'_>,
+        ctx: &mut CallContext<'_>,
     ) -> Result<(), ConsumerError> {
         let matches = resolved.filter(|it| self.roster.regexes.get(&it.regex) != Some(&it.names));
         if old != Some(&member) || matches.is_some() {
-            self.check_room(old, &member, matches, turn)?;
+            self.check_memory_limits(old, &member, matches, ctx)?;
         }
         if let Some(it) = resolved {
-            (self.resolved).insert(it.regex.clone(), (it.revision, turn.now.mono_ms));
+            (self.resolved).insert(it.regex.clone(), (it.revision, ctx.now.mono_ms));
         }
         if let Some(it) = matches {
             let regexes = &mut Arc::make_mut(&mut self.roster).regexes;
             let before = regexes.insert(it.regex.clone(), it.names.clone());
             self.bytes = self.bytes + bytes_of(&it.names) - before.map_or(0, |it| bytes_of(&it));
         }
-        let subscribes_anew = old.is_some_and(|old| old.subscription != member.subscription);
-        if subscribes_anew {
-            self.revoke_unsubscribed(&mut member, turn);
+        let subscription_changed = old.is_some_and(|old| old.subscription != member.subscription);
+        if subscription_changed {
+            self.revoke_unsubscribed(&mut member, ctx);
         }
         if let Some(old) = old.filter(|old| old.id != member.id) {
             self.stop_timers(&old.id);
-            turn.facts.push(Fact::Replaced {
+            ctx.events.push(GroupEvent::Replaced {
                 instance_id: member.instance_id.clone().unwrap_or_default(),
                 old: MemberId(old.id.clone()),
                 new: MemberId(member.id.clone()),
             });
         }
-        self.restart_session(&member, turn);
-        let votes_anew = old.is_some_and(|old| old.assignor != member.assignor);
+        self.restart_session(&member, ctx);
+        let assignor_changed = old.is_some_and(|old| old.assignor != member.assignor);
         if old != Some(&member) {
             member.previous_epoch = epoch;
             self.put(&old.map_or(&member.id, |it| &it.id).clone(), member);
         }
         if old.is_none() {
-            self.raise_epoch("a member joined", turn);
-        } else if subscribes_anew || matches.is_some() {
-            self.raise_epoch("a subscription changed", turn);
-        } else if votes_anew && self.preferred_assignor(turn) != self.roster.assignor {
-            self.raise_epoch("the preferred assignor changed", turn);
+            self.bump_epoch("a member joined", ctx);
+        } else if subscription_changed || matches.is_some() {
+            self.bump_epoch("a subscription changed", ctx);
+        } else if assignor_changed && self.preferred_assignor(ctx) != self.roster.assignor {
+            self.bump_epoch("the preferred assignor changed", ctx);
         }
-        self.update_targets(turn);
+        self.update_targets(ctx);
         Ok(())
     }
 
-    fn check_room(
+    fn check_memory_limits(
         &self,
         old: Option<&Member>,
         member: &Member,
         matches: Option<&Resolved>,
-        turn: &Turn<'_>,
+        ctx: &CallContext<'_>,
     ) -> Result<(), ConsumerError> {
-        let (mut more, mut less) = (member.bytes(), old.map_or(0, Member::bytes));
+        let (mut added, mut freed) = (member.bytes(), old.map_or(0, Member::bytes));
         if !self.subscriptions.contains_key(&member.subscription) {
-            more += member.subscription.bytes();
+            added += member.subscription.bytes();
         }
         if let Some(it) = matches {
-            more += bytes_of(&it.names);
-            less += (self.roster.regexes.get(&it.regex)).map_or(0, |it| bytes_of(it));
+            added += bytes_of(&it.names);
+            freed += (self.roster.regexes.get(&it.regex)).map_or(0, |it| bytes_of(it));
         }
-        match more.saturating_sub(less) {
+        match added.saturating_sub(freed) {
             0 => Ok(()),
             grows if self.bytes + grows > BYTES_MAX => Err(ConsumerError::Full(
                 "its limit of 16 MiB for members and subscriptions",
             )),
-            grows if grows > turn.room => Err(GroupError::CoordinatorNotAvailable.into()),
+            grows if grows > ctx.budget_left => Err(GroupError::CoordinatorNotAvailable.into()),
             _ => Ok(()),
         }
     }

@@ -30,13 +30,19 @@ use std::sync::Arc;
 
 pub use assignors::Assignor;
 pub use config::{ConsumerConfig, Timing};
-pub use protocol::{Beat, ConsumerError, Heartbeat, Resolved, Revision, Topics, Turn};
+pub use protocol::{
+    CallContext, ConsumerError, Heartbeat, HeartbeatReply, Resolved, Revision, Topics,
+};
 pub(crate) use roster::{ClassicMember, Held, by_name};
 pub use roster::{Member, Names, Partition, Partitions, Roster, Subscription, by_topic};
 
-use super::classic::{Caller, Fact, MemberId};
+use super::classic::{Caller, GroupEvent, MemberId};
 use super::timers::Timers;
 use super::{GroupError, Now};
+
+// Released names.
+#[doc(hidden)]
+pub use self::{CallContext as Turn, HeartbeatReply as Beat};
 
 /// Maximum bytes of a group's members, subscriptions and resolved regexes in its file.
 const BYTES_MAX: usize = 16 << 20;
@@ -92,14 +98,18 @@ impl ConsumerGroup {
     }
 
     /// Restores a stored group, and restarts every timeout.
-    pub(crate) fn restore(roster: Arc<Roster>, emptied_ms: Option<i64>, turn: &Turn<'_>) -> Self {
-        let mut group = Self::new(turn.now);
-        group.emptied_ms = emptied_ms.unwrap_or(turn.now.wall_ms);
+    pub(crate) fn restore(
+        roster: Arc<Roster>,
+        emptied_ms: Option<i64>,
+        ctx: &CallContext<'_>,
+    ) -> Self {
+        let mut group = Self::new(ctx.now);
+        group.emptied_ms = emptied_ms.unwrap_or(ctx.now.wall_ms);
         for member in roster.members.values() {
             group.index(member);
-            group.restart_session(member, turn);
+            group.restart_session(member, ctx);
             if !member.revoking.is_empty() {
-                group.start_rebalance_timeout(member, turn);
+                group.start_rebalance_timeout(member, ctx);
             }
         }
         let regexes = roster.regexes.values();
@@ -134,13 +144,13 @@ impl ConsumerGroup {
     }
 
     /// Removes the members whose session or rebalance timeout has expired.
-    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) {
-        while let Some((timeout, id)) = self.timers.pop_due(turn.now.mono_ms) {
+    pub(crate) fn on_deadline(&mut self, ctx: &mut CallContext<'_>) {
+        while let Some((timeout, id)) = self.timers.pop_due(ctx.now.mono_ms) {
             let reason = match timeout {
                 Timeout::Session => "the member's session timed out",
                 Timeout::Rebalance => "the member did not rebalance within its rebalance timeout",
             };
-            self.remove(&id, reason, turn);
+            self.remove(&id, reason, ctx);
         }
     }
 
@@ -160,16 +170,16 @@ impl ConsumerGroup {
         self.roster.members.get(self.by_instance.get(instance_id?)?)
     }
 
-    fn remove(&mut self, id: &str, reason: &str, turn: &mut Turn<'_>) {
+    fn remove(&mut self, id: &str, reason: &str, ctx: &mut CallContext<'_>) {
         let Some(member) = self.take(id) else { return };
         self.release(&member.subscription);
         self.stop_timers(&member.id);
-        turn.facts.push(Fact::Removed {
+        ctx.events.push(GroupEvent::Removed {
             member: MemberId(member.id.clone()),
             reason: reason.to_owned(),
         });
-        self.raise_epoch("a member left", turn);
-        self.emptied_ms = turn.now.wall_ms;
+        self.bump_epoch("a member left", ctx);
+        self.emptied_ms = ctx.now.wall_ms;
     }
 
     /// Inserts a member, replacing the one with the ID `old` if it exists.
@@ -230,29 +240,29 @@ impl ConsumerGroup {
         }
     }
 
-    fn raise_epoch(&mut self, reason: &str, turn: &mut Turn<'_>) {
+    fn bump_epoch(&mut self, reason: &str, ctx: &mut CallContext<'_>) {
         let roster = Arc::make_mut(&mut self.roster);
-        turn.facts.push(Fact::Rebalancing {
+        ctx.events.push(GroupEvent::Rebalancing {
             generation: roster.epoch,
             reason: reason.to_owned(),
         });
         roster.epoch = roster.epoch.saturating_add(1);
     }
 
-    fn restart_session(&mut self, member: &Member, turn: &Turn<'_>) {
+    fn restart_session(&mut self, member: &Member, ctx: &CallContext<'_>) {
         let classic = member.classic.as_ref().map(|it| it.session_timeout_ms);
-        let after_ms = classic.unwrap_or(turn.timing.session_timeout_ms);
+        let after_ms = classic.unwrap_or(ctx.timing.session_timeout_ms);
         (self.timers).set(
             (Timeout::Session, member.id.clone()),
-            turn.now.mono_ms,
+            ctx.now.mono_ms,
             after_ms,
         );
     }
 
     /// A timeout that is running keeps its deadline.
-    fn start_rebalance_timeout(&mut self, member: &Member, turn: &Turn<'_>) {
+    fn start_rebalance_timeout(&mut self, member: &Member, ctx: &CallContext<'_>) {
         let key = (Timeout::Rebalance, member.id.clone());
-        (self.timers).start(key, turn.now.mono_ms, member.rebalance_timeout_ms);
+        (self.timers).start(key, ctx.now.mono_ms, member.rebalance_timeout_ms);
     }
 
     fn stop_rebalance_timeout(&mut self, id: &Arc<str>) {

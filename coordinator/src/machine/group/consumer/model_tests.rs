@@ -18,7 +18,7 @@ const CLIENTS: usize = 5;
 #[derive(Debug, Clone, Copy)]
 enum Step {
     /// The client, and whether it gets the response.
-    Beat(usize, bool),
+    Heartbeat(usize, bool),
     Subscribe(usize, u8),
     Leave(usize),
     Topic(usize, u32),
@@ -28,7 +28,7 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        20 => (0..CLIENTS, prop::bool::weighted(0.8)).prop_map(|(n, heard)| Step::Beat(n, heard)),
+        20 => (0..CLIENTS, prop::bool::weighted(0.8)).prop_map(|(n, delivered)| Step::Heartbeat(n, delivered)),
         2 => (0..CLIENTS, 0..8_u8).prop_map(|(n, topics)| Step::Subscribe(n, topics)),
         2 => (0..CLIENTS - 1).prop_map(Step::Leave),
         1 => (0..3_usize, 0..7_u32).prop_map(|(n, count)| Step::Topic(n, count)),
@@ -39,12 +39,12 @@ fn step() -> impl Strategy<Value = Step> {
 
 #[derive(Debug, Default)]
 struct Client {
-    life: u32,
+    incarnation: u32,
     epoch: i32,
     /// A bit for each topic that it does not want.
     skips: u8,
     owned: Partitions,
-    is_unsure: bool,
+    needs_full_request: bool,
 }
 
 impl Client {
@@ -54,11 +54,11 @@ impl Client {
     }
 
     fn id(&self, n: usize) -> Arc<str> {
-        format!("{n}-{}", self.life).into()
+        format!("{n}-{}", self.incarnation).into()
     }
 
     fn request(&self, n: usize) -> Heartbeat {
-        let is_full = self.is_unsure || self.epoch == 0;
+        let is_full = self.needs_full_request || self.epoch == 0;
         Heartbeat {
             member_id: self.id(n),
             instance_id: (n < 2).then(|| n.to_string().into()),
@@ -70,14 +70,20 @@ impl Client {
         }
     }
 
-    fn beat(&mut self, n: usize, is_heard: bool, group: &mut ConsumerGroup, turn: &mut Turn<'_>) {
-        let outcome = group.heartbeat(&self.request(n), turn);
-        self.is_unsure = !is_heard;
+    fn heartbeat(
+        &mut self,
+        n: usize,
+        is_delivered: bool,
+        group: &mut ConsumerGroup,
+        ctx: &mut CallContext<'_>,
+    ) {
+        let outcome = group.heartbeat(&self.request(n), ctx);
+        self.needs_full_request = !is_delivered;
         match outcome {
-            _ if !is_heard => {}
-            Ok(beat) => {
-                self.epoch = beat.epoch;
-                self.owned = beat.assignment.unwrap_or_else(|| self.owned.clone());
+            _ if !is_delivered => {}
+            Ok(reply) => {
+                self.epoch = reply.epoch;
+                self.owned = reply.assignment.unwrap_or_else(|| self.owned.clone());
             }
             // Lost responses alone never fence a member.
             Err(error) => {
@@ -87,14 +93,19 @@ impl Client {
         }
     }
 
-    fn classic_beat(&mut self, is_heard: bool, group: &mut ConsumerGroup, turn: &mut Turn<'_>) {
+    fn classic_heartbeat(
+        &mut self,
+        is_delivered: bool,
+        group: &mut ConsumerGroup,
+        ctx: &mut CallContext<'_>,
+    ) {
         let id = self.id(CLIENTS - 1);
         let caller = Caller {
             member_id: &id,
             instance_id: None,
         };
-        match group.classic_heartbeat(caller, self.epoch, turn) {
-            Ok(()) if !self.is_unsure => return,
+        match group.classic_heartbeat(caller, self.epoch, ctx) {
+            Ok(()) if !self.needs_full_request => return,
             Err(GroupError::UnknownMemberId) => self.owned.clear(),
             _ => {}
         }
@@ -108,18 +119,18 @@ impl Client {
             protocol_type: "consumer".into(),
             protocols: vec![Protocol {
                 name: "p".into(),
-                metadata: self.metadata(turn),
+                metadata: self.metadata(ctx),
             }],
             requires_member_id: true,
             supports_skip_assignment: true,
             reason: None,
         };
         self.epoch = group
-            .classic_join(&join, String::new, turn)
+            .classic_join(&join, String::new, ctx)
             .unwrap()
             .generation;
-        self.is_unsure = !is_heard;
-        if is_heard {
+        self.needs_full_request = !is_delivered;
+        if is_delivered {
             let (generation, assignments) = (self.epoch, Vec::new());
             let sync = Sync {
                 caller,
@@ -128,21 +139,21 @@ impl Client {
                 protocol_name: None,
                 assignments,
             };
-            let assignment = group.classic_sync(&sync, turn).unwrap().assignment;
+            let assignment = group.classic_sync(&sync, ctx).unwrap().assignment;
             let named = subscription::plain_partitions(&assignment).unwrap();
-            self.owned = classic_members::existing(named, turn);
+            self.owned = classic_members::existing_partitions(named, ctx);
         }
     }
 
     /// A subscription of version 1.
-    fn metadata(&self, turn: &Turn<'_>) -> Bytes {
+    fn metadata(&self, ctx: &CallContext<'_>) -> Bytes {
         let mut bytes = vec![0, 1];
         bytes.put_u32(self.names().len().try_into().unwrap());
         for name in self.names() {
             bytes.extend([0, 1, name.as_bytes()[0]]);
         }
         bytes.put_i32(-1);
-        let owned = subscription::assignment(&[], &by_name(self.owned.clone(), turn.topics));
+        let owned = subscription::assignment(&[], &by_name(self.owned.clone(), ctx.topics));
         bytes.extend(&owned[2..owned.len() - 4]);
         bytes.into()
     }
@@ -156,23 +167,27 @@ struct Model {
 }
 
 impl Model {
-    fn take(&mut self, step: Step) {
+    fn apply(&mut self, step: Step) {
         let config = ConsumerConfig::default();
         match step {
             Step::Topic(n, count) => self.cluster.set(TOPICS[n], count),
             Step::Wait(ms) => self.ms += ms,
             _ => {}
         }
-        let (group, turn) = (
+        let (group, ctx) = (
             &mut self.group,
-            &mut Turn::new(&config, &self.cluster, at(self.ms)),
+            &mut CallContext::new(&config, &self.cluster, at(self.ms)),
         );
-        group.on_deadline(turn);
+        group.on_deadline(ctx);
         match step {
-            Step::Beat(n, heard) if n < CLIENTS - 1 => self.clients[n].beat(n, heard, group, turn),
-            Step::Beat(n, heard) => self.clients[n].classic_beat(heard, group, turn),
+            Step::Heartbeat(n, delivered) if n < CLIENTS - 1 => {
+                self.clients[n].heartbeat(n, delivered, group, ctx)
+            }
+            Step::Heartbeat(n, delivered) => {
+                self.clients[n].classic_heartbeat(delivered, group, ctx)
+            }
             Step::Subscribe(n, skips) => {
-                (self.clients[n].skips, self.clients[n].is_unsure) = (skips, true);
+                (self.clients[n].skips, self.clients[n].needs_full_request) = (skips, true);
             }
             Step::Leave(n) => {
                 let client = &mut self.clients[n];
@@ -182,14 +197,15 @@ impl Model {
                         epoch,
                         ..client.request(n)
                     },
-                    turn,
+                    ctx,
                 ));
-                (client.life, client.epoch, client.owned) = (client.life + 1, 0, Partitions::new());
+                (client.incarnation, client.epoch, client.owned) =
+                    (client.incarnation + 1, 0, Partitions::new());
             }
-            Step::Restart => *group = ConsumerGroup::restore(group.roster.clone(), None, turn),
+            Step::Restart => *group = ConsumerGroup::restore(group.roster.clone(), None, ctx),
             Step::Topic(..) | Step::Wait(_) => {}
         }
-        let again = ConsumerGroup::restore(group.roster.clone(), None, turn);
+        let again = ConsumerGroup::restore(group.roster.clone(), None, ctx);
         let derived = |it: &ConsumerGroup| {
             let maps = (
                 it.held.clone(),
@@ -228,14 +244,14 @@ proptest! {
         let (cluster, clients) = Default::default();
         let mut model = Model { group, cluster, clients, ms: 0 };
         for step in [Step::Topic(0, 6), Step::Topic(1, 3)].into_iter().chain(steps) {
-            model.take(step);
+            model.apply(step);
         }
         for _ in 0..8 {
-            model.take(Step::Wait(1000));
-            (0..CLIENTS).for_each(|n| model.take(Step::Beat(n, true)));
+            model.apply(Step::Wait(1000));
+            (0..CLIENTS).for_each(|n| model.apply(Step::Heartbeat(n, true)));
         }
         let before = model.group.roster.clone();
-        (0..CLIENTS).for_each(|n| model.take(Step::Beat(n, true)));
+        (0..CLIENTS).for_each(|n| model.apply(Step::Heartbeat(n, true)));
         prop_assert!(Arc::ptr_eq(&before, &model.group.roster) && before.state() == "Stable");
         let mut owned = BTreeMap::new();
         for client in &model.clients {

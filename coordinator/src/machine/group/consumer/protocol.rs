@@ -5,7 +5,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::{Assignor, ConsumerConfig, Names, Partitions, Timing};
-use crate::machine::group::classic::Fact;
+use crate::machine::group::classic::GroupEvent;
 use crate::machine::group::{GroupError, Now};
 
 /// Changes whenever the topics of the cluster may have changed.
@@ -22,24 +22,24 @@ pub trait Topics {
 }
 
 /// The context of one call to the state machine, and the events that it logs.
-pub struct Turn<'a> {
+pub struct CallContext<'a> {
     pub(crate) config: &'a ConsumerConfig,
     pub(crate) timing: Timing,
     pub(crate) topics: &'a dyn Topics,
     pub(crate) now: Now,
     /// The bytes left in the memory budget for the members of all groups.
-    pub(crate) room: usize,
+    pub(crate) budget_left: usize,
     /// Events to log.
-    pub(crate) facts: Vec<Fact>,
+    pub(crate) events: Vec<GroupEvent>,
 }
 
-impl std::fmt::Debug for Turn<'_> {
+impl std::fmt::Debug for CallContext<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Turn")
+        f.write_str("CallContext")
     }
 }
 
-impl<'a> Turn<'a> {
+impl<'a> CallContext<'a> {
     /// Creates a context with the broker's default timing and no memory budget limit.
     pub fn new(config: &'a ConsumerConfig, topics: &'a dyn Topics, now: Now) -> Self {
         Self {
@@ -47,8 +47,8 @@ impl<'a> Turn<'a> {
             timing: config.timing,
             topics,
             now,
-            room: usize::MAX,
-            facts: Vec::new(),
+            budget_left: usize::MAX,
+            events: Vec::new(),
         }
     }
 }
@@ -94,7 +94,7 @@ pub struct Resolved {
 /// A successful ConsumerGroupHeartbeat response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Beat {
+pub struct HeartbeatReply {
     /// The member epoch.
     pub epoch: i32,
     /// The interval until the next heartbeat.

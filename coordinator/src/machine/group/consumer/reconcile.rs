@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{ConsumerGroup, Held, Member, Partition, Partitions, Turn};
+use super::{CallContext, ConsumerGroup, Held, Member, Partition, Partitions};
 use crate::machine::group::GroupError;
 
 impl ConsumerGroup {
@@ -21,7 +21,7 @@ impl ConsumerGroup {
             held.keys()
                 .any(|it| owned.is_none_or(|all| all.contains(it)))
         };
-        if self.roster.has_settled(&old) || owns_any(&old.revoking) {
+        if self.roster.is_reconciled(&old) || owns_any(&old.revoking) {
             return Ok(old);
         }
         self.stop_rebalance_timeout(&old.id);
@@ -47,9 +47,9 @@ impl ConsumerGroup {
 
     /// Starts revoking the topics that a member unsubscribed from, without waiting for a new
     /// target.
-    pub(super) fn revoke_unsubscribed(&self, member: &mut Member, turn: &Turn<'_>) {
+    pub(super) fn revoke_unsubscribed(&self, member: &mut Member, ctx: &CallContext<'_>) {
         let is_subscribed = |(topic, _): &Partition| {
-            let name = turn.topics.name(*topic);
+            let name = ctx.topics.name(*topic);
             name.is_some_and(|name| self.roster.covers(&member.subscription, &name))
         };
         member.target.retain(is_subscribed);

@@ -19,7 +19,7 @@ pub type Names = BTreeSet<Arc<str>>;
 pub(crate) type Held = BTreeMap<Partition, i32>;
 
 /// The epoch of a static member that has left, and whose assignment waits for its replacement.
-pub(super) const AWAY: i32 = -2;
+pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// Partition numbers by topic id.
 pub fn by_topic(partitions: impl IntoIterator<Item = Partition>) -> BTreeMap<Uuid, Vec<i32>> {
@@ -66,14 +66,14 @@ impl Roster {
             "Empty"
         } else if self.epoch > self.assignment_epoch {
             "Assigning"
-        } else if self.members.values().all(|it| self.has_settled(it)) {
+        } else if self.members.values().all(|it| self.is_reconciled(it)) {
             "Stable"
         } else {
             "Reconciling"
         }
     }
 
-    pub(super) fn has_settled(&self, member: &Member) -> bool {
+    pub(super) fn is_reconciled(&self, member: &Member) -> bool {
         member.epoch == self.assignment_epoch
             && member.revoking.is_empty()
             && member.assigned.len() == member.target.len()

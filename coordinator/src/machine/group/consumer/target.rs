@@ -5,29 +5,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::assignors::Input;
-use super::{Assignor, ConsumerGroup, Member, Turn};
-use crate::machine::group::classic::Fact;
+use super::{Assignor, CallContext, ConsumerGroup, Member};
+use crate::machine::group::classic::GroupEvent;
 
 impl ConsumerGroup {
     /// Notices changes of the subscribed topics, and computes the targets if they are out of date
     /// and the assignment interval has passed.
-    pub(super) fn update_targets(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn update_targets(&mut self, ctx: &mut CallContext<'_>) {
         let is_current = |group: &Self| group.roster.epoch == group.roster.assignment_epoch;
-        let revision = Some(turn.topics.revision());
-        if is_current(self) && self.revision != revision && self.read_topics(turn) {
-            self.raise_epoch("the subscribed topics changed", turn);
+        let revision = Some(ctx.topics.revision());
+        if is_current(self) && self.revision != revision && self.read_topics(ctx) {
+            self.bump_epoch("the subscribed topics changed", ctx);
         }
-        let interval_ms = u64::from(turn.timing.assignment_interval_ms);
-        let is_early = (self.assigned_at).is_some_and(|at| turn.now.mono_ms < at + interval_ms);
+        let interval_ms = u64::from(ctx.timing.assignment_interval_ms);
+        let is_early = (self.assigned_at).is_some_and(|at| ctx.now.mono_ms < at + interval_ms);
         if !is_current(self) && !is_early {
-            self.read_topics(turn);
-            self.assign(turn);
+            self.read_topics(ctx);
+            self.assign(ctx);
         }
     }
 
     /// Refreshes the subscribed topics. Returns whether any was created, deleted or expanded.
-    fn read_topics(&mut self, turn: &Turn<'_>) -> bool {
-        self.revision = Some(turn.topics.revision());
+    fn read_topics(&mut self, ctx: &CallContext<'_>) -> bool {
+        self.revision = Some(ctx.topics.revision());
         let names = self
             .subscriptions
             .keys()
@@ -35,7 +35,7 @@ impl ConsumerGroup {
         let names: BTreeSet<_> = names.collect();
         let found = names
             .into_iter()
-            .filter_map(|it| Some((it.clone(), turn.topics.find(it)?)));
+            .filter_map(|it| Some((it.clone(), ctx.topics.find(it)?)));
         let topics = found.collect();
         let has_changed = *self.roster.topics != topics;
         if has_changed {
@@ -45,26 +45,26 @@ impl ConsumerGroup {
     }
 
     /// The assignor that most members prefer. The broker's configured order breaks ties.
-    pub(super) fn preferred_assignor(&self, turn: &Turn<'_>) -> Assignor {
+    pub(super) fn preferred_assignor(&self, ctx: &CallContext<'_>) -> Assignor {
         let members = self.roster.members.values();
         let votes = |it: &Assignor| members.clone().filter(|m| m.assignor == Some(*it)).count();
-        let allowed = turn.config.assignors.iter().copied();
+        let allowed = ctx.config.assignors.iter().copied();
         (allowed.min_by_key(|it| Reverse(votes(it)))).unwrap_or(Assignor::Uniform)
     }
 
-    fn assign(&mut self, turn: &mut Turn<'_>) {
-        let (assignor, before) = (self.preferred_assignor(turn), self.roster.clone());
+    fn assign(&mut self, ctx: &mut CallContext<'_>) {
+        let (assignor, before) = (self.preferred_assignor(ctx), self.roster.clone());
         let mut members: Vec<&Member> = before.members.values().map(Arc::as_ref).collect();
         // Static members come first, so that a replacement keeps its place.
         members.sort_by_key(|it| (it.instance_id.is_none(), &it.instance_id));
-        let (mut input, mut places) = (Input::default(), BTreeMap::new());
+        let (mut input, mut indexes) = (Input::default(), BTreeMap::new());
         for member in &members {
-            let place = places.entry(Arc::as_ptr(&member.subscription));
-            let place = place.or_insert_with(|| {
+            let index = indexes.entry(Arc::as_ptr(&member.subscription));
+            let index = index.or_insert_with(|| {
                 let names = before.names(&member.subscription);
                 input.subscription(names.filter_map(|it| before.topics.get(it).copied()))
             });
-            input.member(*place, &member.target);
+            input.member(*index, &member.target);
         }
         let targets = input.assign(assignor);
         let roster = Arc::make_mut(&mut self.roster);
@@ -76,8 +76,8 @@ impl ConsumerGroup {
             }
         }
         (roster.assignor, roster.assignment_epoch) = (assignor, roster.epoch);
-        self.assigned_at = Some(turn.now.mono_ms);
-        turn.facts.push(Fact::Generation {
+        self.assigned_at = Some(ctx.now.mono_ms);
+        ctx.events.push(GroupEvent::Generation {
             generation: roster.epoch,
             members: members.len(),
         });

@@ -149,20 +149,20 @@ fn join(id: &str) -> Heartbeat {
 }
 
 #[test]
-fn targets_wait_for_the_interval_and_members_poll_meanwhile() {
+fn members_poll_until_the_assignment_interval_has_passed() {
     let (config, mut cluster) = (ConsumerConfig::default(), Cluster::default());
     cluster.set("t", 2);
     let mut group = ConsumerGroup::new(at(0));
-    let mut beat = |request: Heartbeat, ms| {
-        let beat = group
-            .heartbeat(&request, &mut Turn::new(&config, &cluster, at(ms)))
+    let mut heartbeat = |request: Heartbeat, ms| {
+        let heartbeat = group
+            .heartbeat(&request, &mut CallContext::new(&config, &cluster, at(ms)))
             .unwrap();
-        (beat.epoch, beat.interval_ms, group.roster.state())
+        (heartbeat.epoch, heartbeat.interval_ms, group.roster.state())
     };
-    assert_eq!(beat(join("a"), 0), (2, 5000, "Stable"));
-    assert_eq!(beat(join("b"), 999), (2, 500, "Assigning"));
+    assert_eq!(heartbeat(join("a"), 0), (2, 5000, "Stable"));
+    assert_eq!(heartbeat(join("b"), 999), (2, 500, "Assigning"));
     assert_eq!(
-        beat(
+        heartbeat(
             Heartbeat {
                 epoch: 2,
                 ..join("b")
@@ -171,9 +171,9 @@ fn targets_wait_for_the_interval_and_members_poll_meanwhile() {
         ),
         (3, 500, "Reconciling")
     );
-    assert_eq!(beat(join("a"), 1001), (3, 5000, "Reconciling"));
+    assert_eq!(heartbeat(join("a"), 1001), (3, 5000, "Reconciling"));
     assert_eq!(
-        beat(
+        heartbeat(
             Heartbeat {
                 epoch: 3,
                 ..join("b")
@@ -187,8 +187,8 @@ fn targets_wait_for_the_interval_and_members_poll_meanwhile() {
         assignor: Some(assignor),
         ..join("b")
     };
-    assert_eq!(beat(vote(Assignor::Uniform), 3000).0, 3);
-    assert_eq!(beat(vote(Assignor::Range), 3000).0, 4);
+    assert_eq!(heartbeat(vote(Assignor::Uniform), 3000).0, 3);
+    assert_eq!(heartbeat(vote(Assignor::Range), 3000).0, 4);
 }
 
 #[test]
@@ -200,8 +200,8 @@ fn a_regex_is_resolved_again_after_a_change_or_the_refresh_interval() {
         ..join("a")
     };
     let mut is_due = |cluster: &Cluster, ms| {
-        let mut turn = Turn::new(&config, cluster, at(ms));
-        let Err(ConsumerError::Unresolved(regex)) = group.heartbeat(&request, &mut turn) else {
+        let mut ctx = CallContext::new(&config, cluster, at(ms));
+        let Err(ConsumerError::Unresolved(regex)) = group.heartbeat(&request, &mut ctx) else {
             return false;
         };
         let (revision, names) = (cluster.revision(), Arc::default());
@@ -210,7 +210,7 @@ fn a_regex_is_resolved_again_after_a_change_or_the_refresh_interval() {
             revision,
             names,
         });
-        group.heartbeat(&request, &mut turn).unwrap();
+        group.heartbeat(&request, &mut ctx).unwrap();
         request.resolved.take().is_some()
     };
     assert_eq!(

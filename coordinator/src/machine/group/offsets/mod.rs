@@ -32,6 +32,10 @@ pub(crate) use size::text as json_len;
 pub use table::{Applied, Committed, NewOffset, OffsetTable, StagedOffset, StagedTxn, TableParts};
 pub use txn::{Decided, NewTxn, StageError, TxnEnd, TxnNumber};
 
+// Released names.
+#[doc(hidden)]
+pub use self::CommitContext as CommitFacts;
+
 /// The sequence number of a prepared change, starting at 1. It is not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Change(pub u64);
@@ -49,7 +53,7 @@ pub enum PrepareError {
 
 /// How the group's file relates to the durable table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum FileState {
     /// It was not read yet.
     Unread,
     /// It holds the durable table.
@@ -62,7 +66,7 @@ enum Standing {
 
 /// The context of an offset commit.
 #[derive(Debug, Clone, Default)]
-pub struct CommitFacts {
+pub struct CommitContext {
     /// The time, ms since the Unix epoch.
     pub now_ms: i64,
     /// How long the client wants the offsets kept (OffsetCommit v2-4).
@@ -99,7 +103,7 @@ pub struct OffsetBook {
     /// The last prepared change, and the last that is durable or dropped.
     prepared: Change,
     concluded: Change,
-    standing: Standing,
+    file_state: FileState,
 }
 
 impl Default for OffsetBook {
@@ -117,14 +121,14 @@ impl OffsetBook {
             ahead: table,
             prepared: Change(0),
             concluded: Change(0),
-            standing: Standing::Settled,
+            file_state: FileState::Settled,
         }
     }
 
     /// The book of a group whose file is still to be read.
     pub fn unread() -> Self {
         Self {
-            standing: Standing::Unread,
+            file_state: FileState::Unread,
             ..Self::default()
         }
     }
@@ -159,25 +163,25 @@ impl OffsetBook {
 
     /// Whether the file is known to match the durable table, so offsets can be changed and served.
     pub fn is_settled(&self) -> bool {
-        self.standing == Standing::Settled
+        self.file_state == FileState::Settled
     }
 
     /// Whether the group's file has never been read.
     pub fn is_unread(&self) -> bool {
-        self.standing == Standing::Unread
+        self.file_state == FileState::Unread
     }
 
     /// Whether the file must be read before anything else.
     pub fn must_read(&self) -> bool {
-        matches!(self.standing, Standing::MustRead | Standing::Unread)
+        matches!(self.file_state, FileState::MustRead | FileState::Unread)
     }
 
     /// Whether there is something to write.
     pub fn must_write(&self) -> bool {
-        match self.standing {
-            Standing::Settled => self.prepared > self.concluded,
-            Standing::MustWrite => true,
-            Standing::MustRead | Standing::Unread => false,
+        match self.file_state {
+            FileState::Settled => self.prepared > self.concluded,
+            FileState::MustWrite => true,
+            FileState::MustRead | FileState::Unread => false,
         }
     }
 
@@ -188,13 +192,13 @@ impl OffsetBook {
 
     /// Prepares a change that adds at most `grows` bytes. If that fits, no rollback copy is needed,
     /// so the ahead table is copied only once per write, while it is shared.
-    fn change_by(
+    fn prepare_bounded(
         &mut self,
         grows: usize,
         apply: impl FnOnce(&mut OffsetTable),
     ) -> Result<Change, PrepareError> {
         if self.ahead.bytes.saturating_add(grows) > BYTES_MAX {
-            return self.change(|table| {
+            return self.prepare(|table| {
                 apply(table);
                 Ok(())
             });
@@ -214,14 +218,14 @@ impl OffsetBook {
     }
 
     /// Prepares a change, and rolls it back if it exceeds the size limit.
-    fn change(
+    fn prepare(
         &mut self,
         apply: impl FnOnce(&mut OffsetTable) -> Result<(), PrepareError>,
     ) -> Result<Change, PrepareError> {
-        self.change_within(BYTES_MAX, apply)
+        self.prepare_with_limit(BYTES_MAX, apply)
     }
 
-    fn change_within(
+    fn prepare_with_limit(
         &mut self,
         bytes_max: usize,
         apply: impl FnOnce(&mut OffsetTable) -> Result<(), PrepareError>,
@@ -259,12 +263,12 @@ impl OffsetBook {
     pub fn commit(
         &mut self,
         offsets: Vec<NewOffset>,
-        facts: &CommitFacts,
+        context: &CommitContext,
     ) -> Result<Change, PrepareError> {
-        let grows = size::of_new(&offsets) + facts.membership.bytes();
-        self.change_by(grows, |table| {
+        let grows = size::of_new(&offsets) + context.membership.bytes();
+        self.prepare_bounded(grows, |table| {
             table.deleted = false;
-            facts.membership.note_in(table);
+            context.membership.record_in(table);
             let seq = table.take_seq();
             for new in offsets {
                 table.bind(&new.topic, new.topic_id);
@@ -272,8 +276,10 @@ impl OffsetBook {
                     offset: new.offset,
                     leader_epoch: new.leader_epoch,
                     metadata: new.metadata,
-                    commit_ms: Some(facts.now_ms),
-                    expire_ms: facts.retention_ms.map(|ms| facts.now_ms.saturating_add(ms)),
+                    commit_ms: Some(context.now_ms),
+                    expire_ms: context
+                        .retention_ms
+                        .map(|ms| context.now_ms.saturating_add(ms)),
                     seq: Some(seq),
                 };
                 table.put(&new.topic, new.partition, committed);
@@ -283,13 +289,13 @@ impl OffsetBook {
 
     /// Prepares the removal of offsets, staged ones too.
     pub fn delete(&mut self, keys: &[(Arc<str>, i32)]) -> Result<Change, PrepareError> {
-        let there = |(topic, partition): &&(Arc<str>, i32)| {
+        let exists = |(topic, partition): &&(Arc<str>, i32)| {
             self.ahead.get(topic, *partition).is_some() || self.ahead.is_staged(topic, *partition)
         };
-        if !keys.iter().any(|key| there(&key)) {
+        if !keys.iter().any(|key| exists(&key)) {
             return self.unchanged();
         }
-        self.change_by(0, |table| {
+        self.prepare_bounded(0, |table| {
             for (topic, partition) in keys {
                 table.remove(topic, *partition);
                 table.unstage(topic, *partition);
@@ -314,7 +320,7 @@ impl OffsetBook {
         if topics.is_empty() {
             return self.unchanged();
         }
-        self.change_by(0, |table| {
+        self.prepare_bounded(0, |table| {
             for topic in &topics {
                 table.drop_topic(topic);
             }
@@ -327,7 +333,7 @@ impl OffsetBook {
         if self.ahead.is_nothing() {
             return self.unchanged();
         }
-        self.change(|table| {
+        self.prepare(|table| {
             let applied = std::mem::take(&mut table.applied);
             *table = OffsetTable::from(TableParts {
                 deleted: applied.is_empty(),
@@ -342,12 +348,12 @@ impl OffsetBook {
     /// members are unknown members of an existing group. Returns `None` if that is already recorded
     /// or cannot be recorded now.
     pub fn begin(&mut self, membership: &Membership) -> Option<Change> {
-        if !self.ahead.deleted && membership.is_in(&self.ahead) {
+        if !self.ahead.deleted && membership.is_recorded_in(&self.ahead) {
             return None;
         }
-        let begun = self.change(|table| {
+        let begun = self.prepare(|table| {
             table.deleted = false;
-            membership.note_in(table);
+            membership.record_in(table);
             Ok(())
         });
         begun.ok()
@@ -358,11 +364,11 @@ impl OffsetBook {
     /// cannot be recorded now.
     pub fn note_membership(&mut self, membership: &Membership) -> Option<Change> {
         let nothing = self.ahead.deleted || self.ahead.has_no_offsets();
-        if nothing || membership.is_in(&self.ahead) {
+        if nothing || membership.is_recorded_in(&self.ahead) {
             return None;
         }
-        let noted = self.change(|table| {
-            membership.note_in(table);
+        let noted = self.prepare(|table| {
+            membership.record_in(table);
             Ok(())
         });
         noted.ok()
@@ -370,12 +376,12 @@ impl OffsetBook {
 
     /// Prepares a write of a completed generation, unless it is already stored or the group does
     /// not exist.
-    pub(crate) fn note_generation(&mut self, generation: &Arc<Generation>, members: &Membership) {
+    pub(crate) fn record_generation(&mut self, generation: &Arc<Generation>, members: &Membership) {
         if self.ahead.is_nothing() || self.ahead.generation.as_ref() == Some(generation) {
             return;
         }
-        let noted = self.change_by(members.bytes(), |table| {
-            members.note_in(table);
+        let noted = self.prepare_bounded(members.bytes(), |table| {
+            members.record_in(table);
             (table.generation, table.roster) = (Some(generation.clone()), None);
         });
         // While the book is unsettled no SyncGroup succeeds, and the next one retries this.
@@ -384,7 +390,7 @@ impl OffsetBook {
 
     /// Prepares a write of a consumer group's state. Returns the change that a response must wait
     /// for. An empty roster does not recreate a deleted group.
-    pub(crate) fn note_roster(
+    pub(crate) fn record_roster(
         &mut self,
         roster: &Arc<Roster>,
         members: &Membership,
@@ -396,9 +402,9 @@ impl OffsetBook {
         if has(&self.ahead) || (roster.members.is_empty() && self.ahead.is_nothing()) {
             return self.unchanged();
         }
-        self.change_by(members.bytes(), |table| {
+        self.prepare_bounded(members.bytes(), |table| {
             table.deleted = false;
-            members.note_in(table);
+            members.record_in(table);
             (table.generation, table.roster) = (None, Some(roster.clone()));
         })
     }
@@ -409,9 +415,9 @@ impl OffsetBook {
         topic: &str,
         partition: i32,
         require_stable: bool,
-        standing: impl Fn(&str, Option<Uuid>) -> bool,
+        topic_exists: impl Fn(&str, Option<Uuid>) -> bool,
     ) -> Fetched<'_> {
-        if !standing(topic, self.durable.topic_ids.get(topic).copied()) {
+        if !topic_exists(topic, self.durable.topic_ids.get(topic).copied()) {
             return Fetched::None;
         }
         if require_stable && self.durable.is_staged(topic, partition) {
@@ -434,13 +440,13 @@ impl OffsetBook {
     pub fn written(&mut self, image: &Image) {
         self.durable = image.table.clone();
         self.concluded = self.concluded.max(image.change);
-        self.standing = Standing::Settled;
+        self.file_state = FileState::Settled;
     }
 
     /// Records a write that definitely failed, and discards all prepared changes, including those
     /// after the image. Returns the last concluded change.
     pub fn not_written(&mut self) -> Change {
-        if self.standing == Standing::Settled {
+        if self.file_state == FileState::Settled {
             self.drop_prepared();
         }
         self.concluded
@@ -450,7 +456,7 @@ impl OffsetBook {
     /// be durable.
     pub fn maybe_written(&mut self) -> Change {
         self.drop_prepared();
-        self.standing = Standing::MustRead;
+        self.file_state = FileState::MustRead;
         self.concluded
     }
 
@@ -461,10 +467,10 @@ impl OffsetBook {
 
     /// Installs the table that was read from the file.
     pub fn reloaded(&mut self, table: OffsetTable) {
-        self.standing = match self.standing {
-            Standing::Unread => Standing::Settled,
-            Standing::MustRead => Standing::MustWrite,
-            Standing::Settled | Standing::MustWrite => return,
+        self.file_state = match self.file_state {
+            FileState::Unread => FileState::Settled,
+            FileState::MustRead => FileState::MustWrite,
+            FileState::Settled | FileState::MustWrite => return,
         };
         self.durable = Arc::new(table);
         self.ahead = self.durable.clone();

@@ -128,7 +128,7 @@ impl Model {
 
 /// The book under test, its simulated file, and the expected state of both.
 #[derive(Debug, Default)]
-struct Life {
+struct Harness {
     book: OffsetBook,
     file: OffsetTable,
     durable: Model,
@@ -137,13 +137,13 @@ struct Life {
     txns: [u64; 3],
 }
 
-impl Life {
+impl Harness {
     fn prepare(&mut self, step: &Step) {
-        let facts = CommitFacts::default();
+        let context = CommitContext::default();
         match *step {
             Step::Commit(t, p, offset) => {
                 let offsets = vec![new(&topic(t), p.into(), offset)];
-                self.book.commit(offsets, &facts).unwrap();
+                self.book.commit(offsets, &context).unwrap();
                 let seq = self.ahead.seq;
                 self.ahead.seq += 1;
                 self.ahead.deleted = false;
@@ -155,7 +155,7 @@ impl Life {
                 let txn_seq = self.txns[usize::from(n)] + 1;
                 let offsets = vec![new(&topic(t), p.into(), offset)];
                 let txn = txn(n.into(), 0, txn_seq);
-                let staged = self.book.stage(&txn, offsets, &facts.membership);
+                let staged = self.book.stage(&txn, offsets, &context.membership);
                 let applied = self.ahead.applied.get(&n.into()).copied();
                 if applied.is_some_and(|applied| applied >= txn_seq) {
                     assert_eq!(staged, Err(StageError::Decided));
@@ -299,10 +299,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn a_book_is_what_its_file_says(steps in proptest::collection::vec(step(), 1..60)) {
-        let mut life = Life::default();
+    fn offsets_match_the_model_across_crashes_and_failed_writes(steps in proptest::collection::vec(step(), 1..60)) {
+        let mut harness = Harness::default();
         for step in &steps {
-            life.step(step);
+            harness.step(step);
         }
     }
 }

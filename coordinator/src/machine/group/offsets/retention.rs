@@ -22,7 +22,7 @@ pub struct Membership {
 
 impl Membership {
     /// Whether the table already records this summary. An unknown membership always matches.
-    pub(super) fn is_in(&self, table: &OffsetTable) -> bool {
+    pub(super) fn is_recorded_in(&self, table: &OffsetTable) -> bool {
         self.protocol_type.is_none()
             || (self.protocol_type == table.protocol_type
                 && self.empty_since_ms == table.empty_since_ms)
@@ -33,8 +33,8 @@ impl Membership {
         size::of_protocol_type(self.protocol_type.as_deref())
     }
 
-    pub(super) fn note_in(&self, table: &mut OffsetTable) {
-        if !self.is_in(table) {
+    pub(super) fn record_in(&self, table: &mut OffsetTable) {
+        if !self.is_recorded_in(table) {
             table.set_protocol_type(self.protocol_type.clone());
             table.empty_since_ms = self.empty_since_ms;
         }
@@ -98,8 +98,8 @@ impl OffsetBook {
         let memberless = matches!(group, Retention::EmptySince(_) | Retention::Simple);
         let keys = self.expired(now_ms, period_ms, group);
         if keys.is_empty() {
-            let over = memberless && self.is_hollow();
-            return over.then(|| self.delete_group()).transpose();
+            let should_delete = memberless && self.exists_without_offsets();
+            return should_delete.then(|| self.delete_group()).transpose();
         }
         let change = self.delete(&keys)?;
         if memberless && self.ahead.has_no_offsets() {
@@ -109,10 +109,10 @@ impl OffsetBook {
     }
 
     /// Whether the group exists but has no offsets and no recorded transaction decisions.
-    fn is_hollow(&self) -> bool {
+    fn exists_without_offsets(&self) -> bool {
         let table = self.ahead();
         let nothing = table.has_no_offsets() && table.applied().is_empty();
-        let was_there = table.next_seq() > 0 || table.protocol_type().is_some();
-        nothing && was_there && !table.is_deleted()
+        let existed = table.next_seq() > 0 || table.protocol_type().is_some();
+        nothing && existed && !table.is_deleted()
     }
 }

@@ -68,7 +68,7 @@ pub(super) fn of_protocol_type(protocol_type: Option<&str>) -> usize {
 }
 
 /// The size of an open transaction without its offsets, including its future decision record.
-pub(super) fn of_txn_alone(transactional_id: &str) -> usize {
+pub(super) fn of_txn_header(transactional_id: &str) -> usize {
     ENTRY + APPLIED + text(transactional_id)
 }
 
@@ -79,7 +79,7 @@ pub(super) fn of_txn(txn: &StagedTxn) -> usize {
             .values()
             .map(move |staged| of_staged(topic, &staged.metadata))
     });
-    of_txn_alone(&txn.transactional_id) + offsets.sum::<usize>()
+    of_txn_header(&txn.transactional_id) + offsets.sum::<usize>()
 }
 
 /// Computes the bound for a whole table by scanning it.

@@ -278,7 +278,7 @@ impl OffsetTable {
         }
         if let Some(old) = &removed {
             self.bytes -= size::of_committed(topic, &old.metadata);
-            self.forget_unused(topic);
+            self.drop_unused_topic_id(topic);
         }
         removed.is_some()
     }
@@ -299,15 +299,15 @@ impl OffsetTable {
             }
         }
         if found {
-            self.drop_hollow_txns();
-            self.forget_unused(topic);
+            self.drop_empty_txns();
+            self.drop_unused_topic_id(topic);
         }
         found
     }
 
-    fn drop_hollow_txns(&mut self) {
-        let hollow = |txn: &StagedTxn| txn.offsets.is_empty();
-        let staged = self.staged.iter().filter(|(_, txn)| hollow(txn));
+    fn drop_empty_txns(&mut self) {
+        let is_empty = |txn: &StagedTxn| txn.offsets.is_empty();
+        let staged = self.staged.iter().filter(|(_, txn)| is_empty(txn));
         let ids: Vec<ProducerId> = staged.map(|(id, _)| *id).collect();
         for id in ids {
             self.take_staged(id);
@@ -358,13 +358,13 @@ impl OffsetTable {
                 found = true;
             }
         }
-        self.drop_hollow_txns();
-        self.forget_unused(topic);
+        self.drop_empty_txns();
+        self.drop_unused_topic_id(topic);
         found
     }
 
     /// Drops a topic's ID once no offset refers to it.
-    pub(super) fn forget_unused(&mut self, topic: &str) {
+    pub(super) fn drop_unused_topic_id(&mut self, topic: &str) {
         let staged = |txn: &StagedTxn| txn.offsets.contains_key(topic);
         let used = self.committed.contains_key(topic) || self.staged.values().any(staged);
         if !used && self.topic_ids.remove(topic).is_some() {

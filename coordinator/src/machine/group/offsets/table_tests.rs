@@ -21,10 +21,10 @@ pub(super) fn new(topic: &str, partition: i32, offset: i64) -> NewOffset {
     }
 }
 
-fn facts(now_ms: i64) -> CommitFacts {
-    CommitFacts {
+fn context(now_ms: i64) -> CommitContext {
+    CommitContext {
         now_ms,
-        ..CommitFacts::default()
+        ..CommitContext::default()
     }
 }
 
@@ -66,24 +66,24 @@ fn committed(book: &OffsetBook, topic: &str, partition: i32, stable: bool) -> Op
     }
 }
 
-const NOBODY: Membership = Membership {
+const NO_MEMBERS: Membership = Membership {
     protocol_type: None,
     empty_since_ms: None,
 };
 
 #[test]
-fn a_commit_is_seen_when_it_is_durable() {
+fn commit_is_visible_only_once_durable() {
     let mut book = OffsetBook::default();
-    let change = book.commit(vec![new("t", 0, 5)], &facts(9)).unwrap();
+    let change = book.commit(vec![new("t", 0, 5)], &context(9)).unwrap();
     assert_eq!(committed(&book, "t", 0, false), None);
     assert!(!book.is_concluded(change));
     let image = book.image().unwrap();
-    let behind = book.commit(vec![new("t", 0, 6)], &facts(9)).unwrap();
+    let later = book.commit(vec![new("t", 0, 6)], &context(9)).unwrap();
     book.written(&image);
-    assert!(book.is_concluded(change) && !book.is_concluded(behind));
+    assert!(book.is_concluded(change) && !book.is_concluded(later));
     assert_eq!(committed(&book, "t", 0, false), Some(5));
     write(&mut book);
-    assert!(book.is_concluded(behind) && book.image().is_none());
+    assert!(book.is_concluded(later) && book.image().is_none());
     let Fetched::Committed(found) = book.fetch("t", 0, true, all) else {
         panic!("nothing");
     };
@@ -95,12 +95,12 @@ fn a_commit_is_seen_when_it_is_durable() {
 }
 
 #[test]
-fn a_write_that_did_not_happen_drops_what_was_prepared_behind_it() {
+fn failed_write_discards_all_prepared_changes() {
     let mut book = OffsetBook::default();
-    book.commit(vec![new("t", 0, 5)], &facts(9)).unwrap();
+    book.commit(vec![new("t", 0, 5)], &context(9)).unwrap();
     write(&mut book);
-    book.commit(vec![new("t", 0, 6)], &facts(9)).unwrap();
-    let last = book.commit(vec![new("t", 1, 1)], &facts(9)).unwrap();
+    book.commit(vec![new("t", 0, 6)], &context(9)).unwrap();
+    let last = book.commit(vec![new("t", 1, 1)], &context(9)).unwrap();
     assert_eq!(book.not_written(), last);
     assert_eq!(book.image().map(|image| image.change), None);
     assert_eq!(book.ahead(), book.durable());
@@ -110,12 +110,12 @@ fn a_write_that_did_not_happen_drops_what_was_prepared_behind_it() {
 #[test]
 fn after_a_write_of_unknown_outcome_the_file_is_read_and_written_again() {
     let mut book = OffsetBook::default();
-    book.commit(vec![new("t", 0, 5)], &facts(9)).unwrap();
+    book.commit(vec![new("t", 0, 5)], &context(9)).unwrap();
     let image = book.image().unwrap();
     book.maybe_written();
     assert!(book.must_read() && book.image().is_none());
-    let refused = book.commit(vec![new("t", 0, 6)], &facts(9));
-    assert_eq!(refused, Err(PrepareError::Unsettled));
+    let rejected = book.commit(vec![new("t", 0, 6)], &context(9));
+    assert_eq!(rejected, Err(PrepareError::Unsettled));
     // The file shows that the write was applied.
     book.reloaded(OffsetTable::clone(&image.table));
     assert!(!book.is_settled());
@@ -130,10 +130,10 @@ fn after_a_write_of_unknown_outcome_the_file_is_read_and_written_again() {
 #[test]
 fn staged_offsets_are_unstable_and_win_only_over_earlier_commits() {
     let mut book = OffsetBook::default();
-    book.commit(vec![new("t", 0, 5), new("t", 1, 5)], &facts(9))
+    book.commit(vec![new("t", 0, 5), new("t", 1, 5)], &context(9))
         .unwrap();
     let stage = |book: &mut OffsetBook, key, offset, seq| {
-        book.stage(&txn(7, 0, seq), vec![new("t", key, offset)], &NOBODY)
+        book.stage(&txn(7, 0, seq), vec![new("t", key, offset)], &NO_MEMBERS)
     };
     stage(&mut book, 0, 8, 1).unwrap();
     stage(&mut book, 1, 8, 1).unwrap();
@@ -141,13 +141,13 @@ fn staged_offsets_are_unstable_and_win_only_over_earlier_commits() {
     assert_eq!(committed(&book, "t", 0, true), Some(-88));
     assert_eq!(committed(&book, "t", 0, false), Some(5));
     // This commit is newer than the staged offset of partition 0.
-    book.commit(vec![new("t", 0, 9)], &facts(9)).unwrap();
+    book.commit(vec![new("t", 0, 9)], &context(9)).unwrap();
     let decided = book.decide(end(7, 0, 1, true), 20).unwrap();
     write(&mut book);
     assert_eq!(committed(&book, "t", 0, true), Some(9));
     assert_eq!(committed(&book, "t", 1, true), Some(8));
     // A duplicate decision changes nothing, even after another commit.
-    book.commit(vec![new("t", 1, 2)], &facts(9)).unwrap();
+    book.commit(vec![new("t", 1, 2)], &context(9)).unwrap();
     write(&mut book);
     let again = book.decide(end(7, 0, 1, true), 20).unwrap();
     assert!(matches!(
@@ -172,22 +172,22 @@ fn staged_offsets_are_unstable_and_win_only_over_earlier_commits() {
 }
 
 #[test]
-fn a_later_epoch_of_the_producer_fences_what_is_staged() {
+fn staging_with_a_stale_producer_epoch_is_rejected() {
     let mut book = OffsetBook::default();
-    book.stage(&txn(7, 4, 1), vec![new("t", 0, 1)], &NOBODY)
+    book.stage(&txn(7, 4, 1), vec![new("t", 0, 1)], &NO_MEMBERS)
         .unwrap();
-    let old = book.stage(&txn(7, 3, 1), vec![new("t", 0, 2)], &NOBODY);
+    let old = book.stage(&txn(7, 3, 1), vec![new("t", 0, 2)], &NO_MEMBERS);
     assert_eq!(old, Err(StageError::StaleEpoch));
 }
 
 /// A transaction slot is repaired from an older file. The producer epoch rises from 5 to 9, and
 /// transaction numbers may be skipped or reused.
 #[test]
-fn what_was_staged_before_a_repair_is_dropped_by_what_comes_later() {
+fn offsets_staged_before_slot_repair_are_dropped_by_a_newer_epoch() {
     let before = || {
         let mut book = OffsetBook::default();
         book.decide(end(7, 5, 10, true), 20).unwrap();
-        book.stage(&txn(7, 5, 11), vec![new("t", 0, 100)], &NOBODY)
+        book.stage(&txn(7, 5, 11), vec![new("t", 0, 100)], &NO_MEMBERS)
             .unwrap();
         write(&mut book);
         book
@@ -195,7 +195,7 @@ fn what_was_staged_before_a_repair_is_dropped_by_what_comes_later() {
     // The new transaction's number is equal to, lower than or higher than the old one's.
     for number in [11, 8, 21] {
         let mut book = before();
-        book.stage(&txn(7, 9, number), vec![new("t", 1, 5)], &NOBODY)
+        book.stage(&txn(7, 9, number), vec![new("t", 1, 5)], &NO_MEMBERS)
             .unwrap();
         write(&mut book);
         assert_eq!(committed(&book, "t", 0, true), None, "{number}");
@@ -205,9 +205,9 @@ fn what_was_staged_before_a_repair_is_dropped_by_what_comes_later() {
         assert_eq!(committed(&book, "t", 0, true), None, "{number}");
         assert_eq!(committed(&book, "t", 1, true), Some(5), "{number}");
         // A late request from before the repair.
-        let late = book.stage(&txn(7, 5, 11), vec![new("t", 0, 100)], &NOBODY);
+        let late = book.stage(&txn(7, 5, 11), vec![new("t", 0, 100)], &NO_MEMBERS);
         assert_eq!(late, Err(StageError::Decided), "{number}");
-        let next = book.stage(&txn(7, 10, number + 1), vec![new("t", 0, 6)], &NOBODY);
+        let next = book.stage(&txn(7, 10, number + 1), vec![new("t", 0, 6)], &NO_MEMBERS);
         assert!(next.is_ok(), "{number}");
     }
     // The new transaction includes the group but stages no offsets.
@@ -220,18 +220,18 @@ fn what_was_staged_before_a_repair_is_dropped_by_what_comes_later() {
         assert!(book.durable().topic_ids().is_empty());
     }
     let mut book = before();
-    book.stage(&txn(7, 9, 8), vec![new("t", 1, 5)], &NOBODY)
+    book.stage(&txn(7, 9, 8), vec![new("t", 1, 5)], &NO_MEMBERS)
         .unwrap();
-    let old = book.stage(&txn(7, 5, 11), vec![new("t", 0, 100)], &NOBODY);
+    let old = book.stage(&txn(7, 5, 11), vec![new("t", 0, 100)], &NO_MEMBERS);
     assert_eq!(old, Err(StageError::StaleEpoch));
 }
 
 #[test]
-fn a_recreated_topic_inherits_nothing() {
+fn recreated_topic_inherits_no_offsets() {
     let mut book = OffsetBook::default();
-    book.commit(vec![new("t", 0, 5), new("t", 1, 5)], &facts(9))
+    book.commit(vec![new("t", 0, 5), new("t", 1, 5)], &context(9))
         .unwrap();
-    book.stage(&txn(7, 0, 1), vec![new("t", 2, 5)], &NOBODY)
+    book.stage(&txn(7, 0, 1), vec![new("t", 2, 5)], &NO_MEMBERS)
         .unwrap();
     write(&mut book);
     let alive = |of: Uuid| move |_: &str, known: Option<Uuid>| known.is_none_or(|id| id == of);
@@ -251,7 +251,7 @@ fn a_recreated_topic_inherits_nothing() {
         topic_id: id(2),
         ..new("t", 1, 3)
     };
-    book.commit(vec![again], &facts(9)).unwrap();
+    book.commit(vec![again], &context(9)).unwrap();
     write(&mut book);
     assert_eq!(committed(&book, "t", 0, false), None);
     assert_eq!(committed(&book, "t", 1, true), Some(3));
@@ -259,12 +259,16 @@ fn a_recreated_topic_inherits_nothing() {
 }
 
 #[test]
-fn deleting_takes_staged_offsets_along() {
+fn delete_and_purge_also_remove_staged_offsets() {
     let mut book = OffsetBook::default();
-    book.commit(vec![new("t", 0, 5), new("u", 0, 5)], &facts(9))
+    book.commit(vec![new("t", 0, 5), new("u", 0, 5)], &context(9))
         .unwrap();
-    book.stage(&txn(7, 0, 1), vec![new("t", 0, 6), new("u", 0, 6)], &NOBODY)
-        .unwrap();
+    book.stage(
+        &txn(7, 0, 1),
+        vec![new("t", 0, 6), new("u", 0, 6)],
+        &NO_MEMBERS,
+    )
+    .unwrap();
     book.delete(&[("t".into(), 0), ("x".into(), 0)]).unwrap();
     book.purge(|topic, known| topic == "u" && known == Some(id(1)))
         .unwrap();
@@ -276,13 +280,13 @@ fn deleting_takes_staged_offsets_along() {
 }
 
 #[test]
-fn a_deleted_group_begins_anew() {
+fn commit_recreates_a_deleted_group_without_old_offsets() {
     let mut book = OffsetBook::default();
-    book.commit(vec![new("t", 0, 5)], &facts(9)).unwrap();
+    book.commit(vec![new("t", 0, 5)], &context(9)).unwrap();
     book.delete_group().unwrap();
     write(&mut book);
     assert!(book.durable().is_deleted() && book.durable().has_no_offsets());
-    book.commit(vec![new("t", 1, 6)], &facts(9)).unwrap();
+    book.commit(vec![new("t", 1, 6)], &context(9)).unwrap();
     write(&mut book);
     assert!(!book.durable().is_deleted());
     assert_eq!(committed(&book, "t", 0, false), None);
@@ -290,10 +294,10 @@ fn a_deleted_group_begins_anew() {
 }
 
 #[test]
-fn expiry_follows_the_group() {
+fn offset_expiry_depends_on_group_state() {
     let mut book = OffsetBook::default();
-    book.commit(vec![new("t", 0, 5)], &facts(1000)).unwrap();
-    book.commit(vec![new("u", 0, 5)], &facts(2000)).unwrap();
+    book.commit(vec![new("t", 0, 5)], &context(1000)).unwrap();
+    book.commit(vec![new("u", 0, 5)], &context(2000)).unwrap();
     let keys = |book: &OffsetBook, now, group| -> Vec<String> {
         let keys = book.expired(now, 100, group).into_iter();
         keys.map(|(topic, _)| topic.to_string()).collect()
@@ -312,7 +316,7 @@ fn expiry_follows_the_group() {
     assert!(keys(&book, 9000, Retention::Stable(None)).is_empty());
     assert!(keys(&book, 9000, Retention::Changing).is_empty());
     // An offset does not expire while an open transaction has staged one for its partition.
-    book.stage(&txn(7, 0, 1), vec![new("t", 0, 6)], &NOBODY)
+    book.stage(&txn(7, 0, 1), vec![new("t", 0, 6)], &NO_MEMBERS)
         .unwrap();
     assert_eq!(keys(&book, 9000, simple), ["u"]);
     book.decide(end(7, 0, 1, false), 9000).unwrap();
@@ -325,13 +329,13 @@ fn expiry_follows_the_group() {
 }
 
 #[test]
-fn what_the_client_asked_for_expires_then() {
+fn client_retention_time_overrides_the_default() {
     let mut book = OffsetBook::default();
-    let asked = CommitFacts {
+    let with_retention = CommitContext {
         retention_ms: Some(10),
-        ..facts(1000)
+        ..context(1000)
     };
-    book.commit(vec![new("t", 0, 5)], &asked).unwrap();
+    book.commit(vec![new("t", 0, 5)], &with_retention).unwrap();
     assert!(book.expired(1009, 5, Retention::Simple).is_empty());
     assert_eq!(
         book.expired(1010, 5000, Retention::EmptySince(1009)).len(),
@@ -340,15 +344,15 @@ fn what_the_client_asked_for_expires_then() {
 }
 
 #[test]
-fn members_are_remembered() {
+fn membership_summary_is_stored_with_the_offsets() {
     let members = Membership {
         protocol_type: Some("consumer".into()),
         empty_since_ms: None,
     };
     let mut book = OffsetBook::default();
-    let committed = CommitFacts {
+    let committed = CommitContext {
         membership: members.clone(),
-        ..facts(9)
+        ..context(9)
     };
     book.commit(vec![new("t", 0, 5)], &committed).unwrap();
     assert_eq!(book.note_membership(&members), None);
@@ -359,13 +363,13 @@ fn members_are_remembered() {
     assert!(book.note_membership(&empty).is_some());
     assert_eq!(book.ahead().empty_since_ms(), Some(77));
     // A commit with unknown membership keeps the stored summary.
-    book.commit(vec![new("t", 0, 6)], &facts(80)).unwrap();
+    book.commit(vec![new("t", 0, 6)], &context(80)).unwrap();
     assert_eq!(book.ahead().empty_since_ms(), Some(77));
     assert_eq!(book.ahead().protocol_type().map(|p| &**p), Some("consumer"));
 }
 
 #[test]
-fn a_group_that_no_file_can_take_is_refused() {
+fn commit_over_the_file_size_limit_is_rejected() {
     // Each character takes six bytes as a JSON escape.
     let metadata: Arc<str> = "\u{1}".repeat((1 << 20) / 6).into();
     let long = |n: i32| NewOffset {
@@ -374,31 +378,31 @@ fn a_group_that_no_file_can_take_is_refused() {
     };
     let mut book = OffsetBook::default();
     for n in 0..63 {
-        book.commit(vec![long(n)], &facts(9)).unwrap();
+        book.commit(vec![long(n)], &context(9)).unwrap();
     }
     let before = book.ahead().clone();
     assert_eq!(
-        book.commit(vec![long(63)], &facts(9)),
+        book.commit(vec![long(63)], &context(9)),
         Err(PrepareError::TooLarge)
     );
     assert_eq!(book.ahead(), &before);
     assert!(book.delete(&[("t".into(), 0)]).is_ok());
-    assert!(book.commit(vec![long(63)], &facts(9)).is_ok());
+    assert!(book.commit(vec![long(63)], &context(9)).is_ok());
 }
 
 #[test]
-fn a_commit_copies_the_table_once_a_write() {
+fn commits_copy_the_table_once_per_write() {
     let mut book = OffsetBook::default();
     let table = |book: &OffsetBook| std::ptr::from_ref(book.ahead());
-    book.commit(vec![new("t", 0, 5)], &facts(9)).unwrap();
+    book.commit(vec![new("t", 0, 5)], &context(9)).unwrap();
     let first = table(&book);
     for partition in 1..100 {
-        book.commit(vec![new("t", partition, 5)], &facts(9))
+        book.commit(vec![new("t", partition, 5)], &context(9))
             .unwrap();
         assert_eq!(table(&book), first, "copied for partition {partition}");
     }
     let image = book.image().unwrap();
-    book.commit(vec![new("t", 0, 6)], &facts(9)).unwrap();
+    book.commit(vec![new("t", 0, 6)], &context(9)).unwrap();
     let second = table(&book);
     assert_ne!(second, first, "what is being written stays as it is");
     assert_eq!(image.table.get("t", 0).unwrap().offset, 5);
@@ -409,7 +413,7 @@ fn a_commit_copies_the_table_once_a_write() {
 }
 
 #[test]
-fn a_group_with_members_is_there_without_offsets() {
+fn group_with_members_exists_without_offsets() {
     let members = Membership {
         protocol_type: Some("consumer".into()),
         empty_since_ms: None,
@@ -437,26 +441,26 @@ fn a_group_with_members_is_there_without_offsets() {
 }
 
 #[test]
-fn what_was_staged_fits_when_it_is_committed() {
+fn transaction_decision_always_fits_in_a_full_file() {
     let mut book = OffsetBook::default();
     let rest = NewOffset {
         // Each character takes six bytes as a JSON escape.
         metadata: "\u{1}".repeat((BYTES_MAX - 8_192) / 6).into(),
         ..new("t", 0, 1)
     };
-    book.commit(vec![rest], &facts(9)).unwrap();
-    let (mut taken, mut refused) = (0, 0);
+    book.commit(vec![rest], &context(9)).unwrap();
+    let (mut accepted, mut rejected) = (0, 0);
     for filling in (0..8_192).step_by(16) {
         let mut full = book.clone();
         let last = NewOffset {
             metadata: "x".repeat(filling).into(),
             ..new("a-topic-whose-name-is-a-key-in-six-maps", 0, 1)
         };
-        match full.stage(&txn(7, 0, 1), vec![last], &NOBODY) {
-            Ok(_) => taken += 1,
+        match full.stage(&txn(7, 0, 1), vec![last], &NO_MEMBERS) {
+            Ok(_) => accepted += 1,
             Err(error) => {
                 assert_eq!(error, StageError::Prepare(PrepareError::TooLarge));
-                refused += 1;
+                rejected += 1;
             }
         }
         // The decision fits whether or not the offset was staged.
@@ -465,19 +469,19 @@ fn what_was_staged_fits_when_it_is_committed() {
             assert!(decided.is_ok(), "{filling} {commit}: {decided:?}");
         }
     }
-    assert!(taken > 100 && refused > 10, "{taken} {refused}");
+    assert!(accepted > 100 && rejected > 10, "{accepted} {rejected}");
 }
 
 #[test]
-fn a_decision_is_remembered_by_a_group_that_is_not_there() {
-    let facts = facts(9);
+fn transaction_decision_is_recorded_for_a_missing_group() {
+    let facts = context(9);
     let mut deleted = OffsetBook::default();
     deleted.commit(vec![new("t", 0, 5)], &facts).unwrap();
     deleted.delete_group().unwrap();
     // A group that was deleted while it had staged offsets.
     let mut staged = OffsetBook::default();
     staged
-        .stage(&txn(7, 0, 1), vec![new("t", 0, 5)], &NOBODY)
+        .stage(&txn(7, 0, 1), vec![new("t", 0, 5)], &NO_MEMBERS)
         .unwrap();
     staged.delete_group().unwrap();
     for mut book in [OffsetBook::default(), deleted, staged] {
@@ -487,14 +491,14 @@ fn a_decision_is_remembered_by_a_group_that_is_not_there() {
         write(&mut book);
         // The group still appears not to exist.
         assert!(book.is_blank() && book.remembers());
-        let late = book.stage(&txn(7, 0, 1), vec![new("t", 0, 5)], &NOBODY);
+        let late = book.stage(&txn(7, 0, 1), vec![new("t", 0, 5)], &NO_MEMBERS);
         assert_eq!(late, Err(StageError::Decided));
         // The decision also survives recreating and deleting the group.
         book.commit(vec![new("t", 0, 6)], &facts).unwrap();
         book.delete_group().unwrap();
         write(&mut book);
         assert!(book.is_blank() && book.remembers());
-        let late = book.stage(&txn(7, 0, 1), vec![new("t", 0, 5)], &NOBODY);
+        let late = book.stage(&txn(7, 0, 1), vec![new("t", 0, 5)], &NO_MEMBERS);
         assert_eq!(late, Err(StageError::Decided));
         assert!(book.forget_decisions(100).is_none());
         assert!(book.forget_decisions(101).is_some());

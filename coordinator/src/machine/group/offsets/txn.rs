@@ -96,12 +96,12 @@ impl OffsetBook {
     pub fn staged_growth(&self, txn: &NewTxn, offsets: &[NewOffset]) -> usize {
         let open = self.ahead.staged.get(&txn.producer_id);
         let open = open.filter(|open| open.number() == txn.number());
-        let alone = open.map_or_else(|| size::of_txn_alone(&txn.transactional_id), |_| 0);
+        let header = open.map_or_else(|| size::of_txn_header(&txn.transactional_id), |_| 0);
         let grows = size::growth(offsets, |new| {
             let known = open?.offsets.get(&new.topic)?.get(&new.partition)?;
             Some(&known.metadata)
         });
-        alone + grows
+        header + grows
     }
 
     /// Stages offsets for an open transaction, dropping any staged under a lower epoch. A
@@ -128,9 +128,9 @@ impl OffsetBook {
         if offsets.is_empty() {
             return Ok(self.unchanged()?);
         }
-        let change = self.change(|table| {
+        let change = self.prepare(|table| {
             table.deleted = false;
-            membership.note_in(table);
+            membership.record_in(table);
             stage_in(table, txn, offsets);
             Ok(())
         });
@@ -149,7 +149,7 @@ impl OffsetBook {
         if open.is_some_and(|open| open.precedes(number)) {
             return Ok(Decided::EarlierOpen);
         }
-        let change = self.change_within(size::DECIDED_BYTES_MAX, |table| {
+        let change = self.prepare_with_limit(size::DECIDED_BYTES_MAX, |table| {
             table.deleted = false;
             let ended = open.filter(|open| *open <= number);
             if let Some(open) = ended.and_then(|_| table.take_staged(id)) {
@@ -183,7 +183,7 @@ impl OffsetBook {
         if old.is_empty() {
             return None;
         }
-        let forgotten = self.change(|table| {
+        let forgotten = self.prepare(|table| {
             for id in old {
                 table.remove_applied(id);
             }
@@ -234,7 +234,7 @@ fn stage_in(table: &mut OffsetTable, txn: &NewTxn, offsets: Vec<NewOffset>) {
     };
     table.put_staged(txn.producer_id, open);
     for topic in orphan.keys() {
-        table.forget_unused(topic);
+        table.drop_unused_topic_id(topic);
     }
 }
 
@@ -255,6 +255,6 @@ fn finish(table: &mut OffsetTable, open: StagedTxn, commit: bool, now_ms: i64) {
             };
             table.put(&topic, partition, won);
         }
-        table.forget_unused(&topic);
+        table.drop_unused_topic_id(&topic);
     }
 }

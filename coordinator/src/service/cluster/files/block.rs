@@ -8,7 +8,7 @@ use store_adapter::volume::owned::{Claim, OwnedError};
 use super::Files;
 use crate::service::producer_ids::{BlockFile, BlockFileError};
 use crate::volume::format::IdBlockFile;
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 /// The producer ID blocks that this broker has reserved. Await its futures only in I/O tasks.
 #[derive(Debug, Clone)]
@@ -19,11 +19,11 @@ pub struct VolumeBlockFile {
 
 impl VolumeBlockFile {
     async fn load(&self) -> Result<IdBlockFile, OwnedError> {
-        let path = Place::ProducerIds(self.files.broker).path();
+        let path = StateFile::ProducerIds(self.files.broker).path();
         let found = self.files.read(&self.claim, &path).await;
         if let Err(error) = &found {
             // Every reservation begins with this read, which syncs the file.
-            self.files.note_write(&path, &Err(error.clone()));
+            self.files.record_write(&path, &Err(error.clone()));
         }
         Ok(found?.unwrap_or_default())
     }
@@ -31,7 +31,7 @@ impl VolumeBlockFile {
     async fn store(&self, next_block: i64) -> Result<(), OwnedError> {
         // Reread to preserve unknown fields and to avoid overwriting a corrupt file (`INV-V1`).
         let old = self.load().await?;
-        let path = Place::ProducerIds(self.files.broker).path();
+        let path = StateFile::ProducerIds(self.files.broker).path();
         if next_block < old.next_block {
             return Err(OwnedError::Damaged {
                 path: path.to_string(),
@@ -46,7 +46,7 @@ impl VolumeBlockFile {
             extra: old.extra,
         };
         let replaced = self.files.replace(&self.claim, &path, &next).await;
-        self.files.note_write(&path, &replaced);
+        self.files.record_write(&path, &replaced);
         replaced
     }
 }

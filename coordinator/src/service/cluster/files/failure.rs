@@ -6,7 +6,7 @@ use std::time::Duration;
 use store_adapter::volume::VolumePath;
 use store_adapter::volume::owned::OwnedError;
 
-use super::super::standing::is_full;
+use super::super::node_state::is_disk_full;
 use super::Files;
 
 /// How long a failure is reported if nothing writes its file again.
@@ -22,12 +22,12 @@ pub(in crate::service::cluster) struct Failure {
 impl Files {
     /// Records the outcome of a write. A takeover, corruption and a full disk are reported
     /// elsewhere.
-    pub(super) fn note_write(&self, path: &VolumePath, outcome: &Result<(), OwnedError>) {
-        let mut latest = self.damage.failure.lock();
+    pub(super) fn record_write(&self, path: &VolumePath, outcome: &Result<(), OwnedError>) {
+        let mut latest = self.corruption_log.failure.lock();
         match outcome {
             Ok(()) => drop(latest.take_if(|failure| failure.path == *path)),
             Err(OwnedError::Stale | OwnedError::Damaged { .. }) => {}
-            Err(error) if is_full(error) => {}
+            Err(error) if is_disk_full(error) => {}
             Err(error) => {
                 *latest = Some(Failure {
                     path: path.clone(),
@@ -40,7 +40,7 @@ impl Files {
 
     /// The file and the cause of a recent failure.
     pub(in crate::service::cluster) fn failed_write(&self) -> Option<String> {
-        let failure = self.damage.failure.lock();
+        let failure = self.corruption_log.failure.lock();
         let Failure { path, cause, at } = failure.as_ref()?;
         (self.clock.monotonic() < *at + REPORTED_FOR).then(|| format!("{path}: {cause}"))
     }

@@ -15,7 +15,7 @@ use super::Files;
 use crate::service::cluster::view::ClusterView;
 use crate::service::fences::{FenceFileError, FenceFiles};
 use crate::volume::format::{self, FencesFile, Format};
-use crate::volume::layout::{self, Place};
+use crate::volume::layout::{self, StateFile};
 
 /// The producer fence files of all brokers. Await its futures only in I/O tasks.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl VolumeFenceFiles {
     }
 
     fn own_path(&self) -> VolumePath {
-        Place::ProducerFences(self.files.broker).path()
+        StateFile::ProducerFences(self.files.broker).path()
     }
 
     /// The other brokers that may have a file. Includes every broker in the assignment, because a
@@ -54,8 +54,8 @@ impl VolumeFenceFiles {
         let dir = layout::fences_dir();
         match self.files.volume.list(&dir).await {
             Ok(names) => brokers.extend(names.iter().filter_map(|entry| {
-                match Place::parse(&dir.join(&entry.name)) {
-                    Some(Place::ProducerFences(broker)) => Some(broker),
+                match StateFile::parse(&dir.join(&entry.name)) {
+                    Some(StateFile::ProducerFences(broker)) => Some(broker),
                     _ => None,
                 }
             })),
@@ -69,8 +69,8 @@ impl VolumeFenceFiles {
         brokers
     }
 
-    async fn look(&self, broker: BrokerId) {
-        let path = Place::ProducerFences(broker).path();
+    async fn reload(&self, broker: BrokerId) {
+        let path = StateFile::ProducerFences(broker).path();
         let bytes = match self.files.volume.read(&path, FencesFile::LEN_MAX).await {
             Ok(bytes) => bytes,
             Err(VolumeError::NotFound { .. }) => return,
@@ -87,7 +87,10 @@ impl VolumeFenceFiles {
             Ok(file) => Arc::new(file),
             Err(error) => {
                 let why = error.to_string();
-                let reported = self.files.damaged(&path, why, Some(bytes.clone())).await;
+                let reported = self
+                    .files
+                    .report_corrupt(&path, why, Some(bytes.clone()))
+                    .await;
                 tracing::debug!(
                     error = %reported,
                     "keeping the broker's last known producer fences"
@@ -111,7 +114,7 @@ impl FenceFiles for VolumeFenceFiles {
         Box::pin(async move {
             let path = self.own_path();
             let replaced = self.files.replace(&self.claim, &path, file).await;
-            self.files.note_write(&path, &replaced);
+            self.files.record_write(&path, &replaced);
             replaced.map_err(fence_error)
         })
     }
@@ -119,7 +122,7 @@ impl FenceFiles for VolumeFenceFiles {
     fn others(&self) -> BoxFuture<'_, Vec<(BrokerId, Arc<FencesFile>)>> {
         Box::pin(async move {
             for broker in self.brokers().await {
-                self.look(broker).await;
+                self.reload(broker).await;
             }
             let seen = self.seen.lock();
             let known = seen.iter();

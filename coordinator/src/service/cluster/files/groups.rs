@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use store_adapter::ids::OwnerEpoch;
 use store_adapter::runtime::BoxFuture;
 use store_adapter::volume::VolumePath;
-use store_adapter::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
+use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 
 use super::Files;
 use super::group_names::GroupNames;
@@ -42,8 +42,8 @@ impl VolumeGroupFiles {
         claims.get(&slot).cloned().ok_or(GroupFileError::Stale)
     }
 
-    async fn take(&self, slot: u32, epoch: OwnerEpoch) -> Result<Vec<FoundGroup>, OwnedError> {
-        let owner = PresentOwner {
+    async fn take_over(&self, slot: u32, epoch: OwnerEpoch) -> Result<Vec<FoundGroup>, OwnedError> {
+        let owner = CurrentOwner {
             epoch,
             broker: self.files.broker,
             instance: self.instance,
@@ -61,7 +61,7 @@ impl VolumeGroupFiles {
         }
         Ok(written
             .inspect(|name| names.insert(name))
-            .filter_map(found)
+            .filter_map(parse_file_name)
             .collect())
     }
 
@@ -109,10 +109,10 @@ impl VolumeGroupFiles {
             return Ok(None);
         };
         match &file.group {
-            Some(inside) if inside != group => {
-                let why = format!("the file belongs to group {inside:?}");
-                let damaged = self.files.damaged(&path, why, None).await;
-                Err(file_error(damaged))
+            Some(stored_id) if stored_id != group => {
+                let why = format!("the file belongs to group {stored_id:?}");
+                let error = self.files.report_corrupt(&path, why, None).await;
+                Err(file_error(error))
             }
             _ => Ok(Some(file)),
         }
@@ -125,12 +125,12 @@ impl GroupFiles for VolumeGroupFiles {
         slot: u32,
         epoch: OwnerEpoch,
     ) -> BoxFuture<'_, Result<Vec<FoundGroup>, GroupFileError>> {
-        Box::pin(async move { self.take(slot, epoch).await.map_err(file_error) })
+        Box::pin(async move { self.take_over(slot, epoch).await.map_err(file_error) })
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<FoundGroup>, GroupFileError>> {
         Box::pin(async move {
-            let names = self.files.fresh_list(&layout::offsets_dir()).await;
+            let names = self.files.list_uncached(&layout::offsets_dir()).await;
             let names = names.map_err(|error| GroupFileError::NotApplied(error.to_string()))?;
             let mut known = self.names.lock();
             let is_first = !std::mem::replace(&mut known.listed, true);
@@ -142,7 +142,7 @@ impl GroupFiles for VolumeGroupFiles {
             }
             Ok(names
                 .iter()
-                .filter_map(|entry| found(&entry.name))
+                .filter_map(|entry| parse_file_name(&entry.name))
                 .collect())
         })
     }
@@ -168,7 +168,9 @@ impl GroupFiles for VolumeGroupFiles {
                 return Ok(Some(group));
             }
             let why = "the file name does not match the group id in the file".to_owned();
-            Err(file_error(self.files.damaged(&path, why, None).await))
+            Err(file_error(
+                self.files.report_corrupt(&path, why, None).await,
+            ))
         })
     }
 
@@ -209,17 +211,17 @@ impl GroupFiles for VolumeGroupFiles {
             let (path, _) = self.path_of(&claim, group).await?;
             let bytes = super::encode(&path, &file).map_err(file_error)?;
             let replaced = claim.replace_reusing(&path, bytes).await;
-            self.files.note_write(&path, &replaced);
+            self.files.record_write(&path, &replaced);
             replaced.map_err(file_error)
         })
     }
 }
 
 fn slot_of(name: &str) -> Option<u32> {
-    Some(found(name)?.slot(GROUP_SLOTS))
+    Some(parse_file_name(name)?.slot(GROUP_SLOTS))
 }
 
-fn found(name: &str) -> Option<FoundGroup> {
+fn parse_file_name(name: &str) -> Option<FoundGroup> {
     match layout::offsets_group(name)? {
         OffsetsName::Group(group) => Some(FoundGroup::Named(group)),
         OffsetsName::Hashed(hash) => Some(FoundGroup::Hashed {

@@ -16,10 +16,10 @@ use std::sync::Arc;
 use store_adapter::ids::BrokerId;
 use store_adapter::runtime::Clock;
 use store_adapter::volume::owned::{Claim, OwnedError};
-use store_adapter::volume::sum::with_sum;
+use store_adapter::volume::sum::with_checksum;
 use store_adapter::volume::{DirEntry, Volume, VolumeError, VolumePath};
 
-use super::damage::{Damage, DamageLog, NoCopy, Quarantine};
+use super::corruption::{CorruptFile, CorruptionLog, Quarantine, QuarantineError};
 use crate::volume::format::{self, Format};
 
 /// Retries for creating a probe file while other tasks create and remove the same one.
@@ -33,7 +33,7 @@ const STORE_JSON_MAX: u64 = 8 << 20;
 pub(super) struct Files {
     pub(super) volume: Arc<dyn Volume>,
     pub(super) clock: Arc<dyn Clock>,
-    pub(super) damage: Arc<DamageLog>,
+    pub(super) corruption_log: Arc<CorruptionLog>,
     pub(super) broker: BrokerId,
 }
 
@@ -56,12 +56,14 @@ impl Files {
         };
         match format::decode(&bytes) {
             Ok(value) => Ok(Some(value)),
-            Err(error) => Err(self.damaged(path, error.to_string(), Some(bytes)).await),
+            Err(error) => Err(self
+                .report_corrupt(path, error.to_string(), Some(bytes))
+                .await),
         }
     }
 
     /// Reports a corrupt file and copies `bytes` to quarantine.
-    pub(super) async fn damaged(
+    pub(super) async fn report_corrupt(
         &self,
         path: &VolumePath,
         why: String,
@@ -84,7 +86,7 @@ impl Files {
 
     /// Reports a corrupt file that belongs to the log store. Only JSON files are copied to
     /// quarantine, because journals are too large.
-    pub(super) async fn damaged_in_store(&self, path: &str, why: String) {
+    pub(super) async fn report_corrupt_store_file(&self, path: &str, why: String) {
         let root = VolumePath::root();
         let path = path.split('/').fold(root, |dir, name| dir.join(name));
         let bytes = if path.file_name().strip_suffix(".json").is_some() {
@@ -99,24 +101,24 @@ impl Files {
             None
         };
         // The caller already has this error from the store.
-        let _reported: OwnedError = self.damaged(&path, why, bytes).await;
+        let _reported: OwnedError = self.report_corrupt(&path, why, bytes).await;
     }
 
     async fn quarantine(
         &self,
         path: &VolumePath,
         bytes: bytes::Bytes,
-    ) -> Result<VolumePath, NoCopy> {
+    ) -> Result<VolumePath, QuarantineError> {
         let quarantine = Quarantine {
             volume: &self.volume,
             broker: self.broker,
             now_ms: self.clock.wall_ms(),
         };
-        quarantine.copy(&self.damage, path, bytes).await
+        quarantine.copy(&self.corruption_log, path, bytes).await
     }
 
     fn report(&self, path: String, why: String, copy: Option<String>) {
-        self.damage.report(Damage {
+        self.corruption_log.report(CorruptFile {
             path,
             why,
             copy,
@@ -136,7 +138,10 @@ impl Files {
 
     /// Lists `dir`, bypassing a network file system's cache by creating a probe file first. The
     /// caller can therefore trust that an unlisted file does not exist.
-    pub(super) async fn fresh_list(&self, dir: &VolumePath) -> Result<Vec<DirEntry>, VolumeError> {
+    pub(super) async fn list_uncached(
+        &self,
+        dir: &VolumePath,
+    ) -> Result<Vec<DirEntry>, VolumeError> {
         // Each broker uses one fixed name, so the next probe removes a file left by a crash.
         let name = format!("~probe-{}", self.broker.name());
         let probe = dir.join(&name);
@@ -146,16 +151,16 @@ impl Files {
                 return Err(error);
             }
             tries += 1;
-            self.remove_if_there(&probe).await?;
+            self.remove_if_exists(&probe).await?;
         }
         let mut names = self.volume.list(dir).await?;
-        self.remove_if_there(&probe).await?;
+        self.remove_if_exists(&probe).await?;
         names.retain(|entry| !entry.name.starts_with('~'));
         Ok(names)
     }
 
     /// Removes a file without a claim. A missing file is not an error.
-    pub(super) async fn remove_if_there(&self, path: &VolumePath) -> Result<(), VolumeError> {
+    pub(super) async fn remove_if_exists(&self, path: &VolumePath) -> Result<(), VolumeError> {
         match self.volume.remove(path).await {
             Err(error) if !error.is_not_found() => Err(error),
             _ => Ok(()),
@@ -169,7 +174,7 @@ fn encode<T: Format>(path: &VolumePath, value: &T) -> Result<bytes::Bytes, Owned
         path: path.to_string(),
         why,
     };
-    let bytes = with_sum(&format::encode(value).map_err(|error| invalid(error.to_string()))?);
+    let bytes = with_checksum(&format::encode(value).map_err(|error| invalid(error.to_string()))?);
     if bytes.len() as u64 > T::LEN_MAX {
         // Readers would reject a file of this size.
         return Err(invalid(format!("it would exceed {} bytes", T::LEN_MAX)));

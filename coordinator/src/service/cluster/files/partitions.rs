@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use store_adapter::ids::{BrokerId, LogId, OwnerEpoch, ShardId};
-use store_adapter::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
+use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 use store_adapter::volume::{VolumeError, VolumePath};
 use uuid::Uuid;
 
@@ -15,7 +15,7 @@ use super::Files;
 use crate::service::cluster::error::NodeError;
 use crate::service::cluster::view::ClusterView;
 use crate::volume::format::{Format, Manifest, ProducerSnapshot, TxnIndexSnapshot};
-use crate::volume::layout::{self, Place};
+use crate::volume::layout::{self, StateFile};
 
 /// A partition's manifest and snapshots. A field is `None` if its file was never written, is
 /// corrupt, or belongs to an earlier topic of the same name.
@@ -52,7 +52,7 @@ pub(in crate::service::cluster) struct PartitionStore {
 
 /// A partition that this broker leads.
 #[derive(Debug)]
-struct Led {
+struct LedPartition {
     /// The directory of its topic.
     dir: String,
     id: Uuid,
@@ -75,14 +75,14 @@ impl PartitionStore {
         }
     }
 
-    fn led(&self, view: &ClusterView, log: LogId) -> Result<Led, NodeError> {
+    fn led_partition(&self, view: &ClusterView, log: LogId) -> Result<LedPartition, NodeError> {
         let topic = view.topics.by_id(log.topic).ok_or(NodeError::NotLeader)?;
         let shard = topic.shard(log.partition).ok_or(NodeError::NotLeader)?;
         let owner = view.assignment.shard(shard).ok_or(NodeError::NotLeader)?;
         if owner.broker != self.broker {
             return Err(NodeError::NotLeader);
         }
-        Ok(Led {
+        Ok(LedPartition {
             dir: view.topics.dirs.dir(&topic.name).to_owned(),
             id: topic.id,
             partition: log.partition,
@@ -99,7 +99,7 @@ impl PartitionStore {
         let known = self.claims.get(&shard).map(Claim::epoch);
         if known != Some(epoch) {
             let area = Area::Shard(shard);
-            let owner = PresentOwner {
+            let owner = CurrentOwner {
                 epoch,
                 broker: self.broker,
                 instance: self.instance,
@@ -125,25 +125,25 @@ impl PartitionStore {
         view: &ClusterView,
         log: LogId,
     ) -> Result<PartitionContent, NodeError> {
-        let led = self.led(view, log)?;
+        let led = self.led_partition(view, log)?;
         let claim = self.claim(led.shard, led.epoch).await?;
-        let places = Places::of(&led);
+        let paths = PartitionPaths::of(&led);
         Ok(PartitionContent {
-            manifest: read(files, claim, &places.manifest, |found: &Manifest| {
+            manifest: read(files, claim, &paths.manifest, |found: &Manifest| {
                 found.topic_id.is_none_or(|id| id == led.id)
             })
             .await?,
             producer_state: read(
                 files,
                 claim,
-                &places.producer_state,
+                &paths.producer_state,
                 |found: &ProducerSnapshot| found.topic_id.is_none_or(|id| id == led.id),
             )
             .await?,
             txn_index: read(
                 files,
                 claim,
-                &places.txn_index,
+                &paths.txn_index,
                 |found: &TxnIndexSnapshot| found.topic_id.is_none_or(|id| id == led.id),
             )
             .await?,
@@ -158,17 +158,17 @@ impl PartitionStore {
         log: LogId,
         file: PartitionFile,
     ) -> Result<(), NodeError> {
-        let led = self.led(view, log)?;
+        let led = self.led_partition(view, log)?;
         let claim = self.claim(led.shard, led.epoch).await?;
-        let places = Places::of(&led);
+        let paths = PartitionPaths::of(&led);
         let dir = layout::partition_dir(&led.dir, led.partition);
-        let made = files.volume.create_dir_all(&dir).await;
-        made.map_err(OwnedError::NotApplied)?;
+        let created = files.volume.create_dir_all(&dir).await;
+        created.map_err(OwnedError::NotApplied)?;
         match file {
             PartitionFile::Manifest(mut next) => {
                 next.topic_id = Some(led.id);
                 let old: Option<Manifest> =
-                    read(files, claim, &places.manifest, |found: &Manifest| {
+                    read(files, claim, &paths.manifest, |found: &Manifest| {
                         found.topic_id.is_none_or(|id| id == led.id)
                     })
                     .await?;
@@ -179,35 +179,35 @@ impl PartitionStore {
                         return Ok(());
                     }
                 }
-                files.replace(claim, &places.manifest, &next).await?;
+                files.replace(claim, &paths.manifest, &next).await?;
             }
             PartitionFile::ProducerState(mut snapshot) => {
                 snapshot.topic_id = Some(led.id);
-                let path = &places.producer_state;
+                let path = &paths.producer_state;
                 files.replace(claim, path, &snapshot).await?;
             }
             PartitionFile::TxnIndex(mut snapshot) => {
                 snapshot.topic_id = Some(led.id);
-                files.replace(claim, &places.txn_index, &snapshot).await?;
+                files.replace(claim, &paths.txn_index, &snapshot).await?;
             }
         }
         Ok(())
     }
 }
 
-struct Places {
+struct PartitionPaths {
     manifest: VolumePath,
     producer_state: VolumePath,
     txn_index: VolumePath,
 }
 
-impl Places {
-    fn of(led: &Led) -> Self {
+impl PartitionPaths {
+    fn of(led: &LedPartition) -> Self {
         let topic = || led.dir.clone();
         Self {
-            manifest: Place::Manifest(topic(), led.partition).path(),
-            producer_state: Place::ProducerState(topic(), led.partition).path(),
-            txn_index: Place::TxnIndex(topic(), led.partition).path(),
+            manifest: StateFile::Manifest(topic(), led.partition).path(),
+            producer_state: StateFile::ProducerState(topic(), led.partition).path(),
+            txn_index: StateFile::TxnIndex(topic(), led.partition).path(),
         }
     }
 }

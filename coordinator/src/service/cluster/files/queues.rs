@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use store_adapter::ids::{BrokerId, ProducerId};
 use store_adapter::runtime::BoxFuture;
 use store_adapter::volume::owned::{Claim, OwnedError};
-use store_adapter::volume::sum::with_sum;
+use store_adapter::volume::sum::with_checksum;
 use store_adapter::volume::{DirEntry, VolumeError, VolumePath};
 use tokio::sync::watch;
 
@@ -18,16 +18,16 @@ use super::Files;
 use super::txns::VolumeSlotFiles;
 use crate::service::cluster::view::ClusterView;
 use crate::service::marker_queue::{
-    QueueFileError, QueueFiles, QueueName, Received, Standing, Stray,
+    ListedFile, QueueEntryStatus, QueueFileError, QueueFiles, QueueName, ReceivedEntry,
 };
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{self, Format, MarkerQueueFile};
-use crate::volume::layout::{self, Place};
+use crate::volume::layout::{self, StateFile};
 
 /// Maximum entries read from this broker's queue per poll.
-const TAKE: usize = 1000;
+const POLL_ENTRIES_MAX: usize = 1000;
 /// Maximum written entries to remember. Forgetting one only costs a redundant write.
-const PUT_MAX: usize = 1 << 16;
+const WRITTEN_MAX: usize = 1 << 16;
 /// An uncached listing costs a file server several requests. After this many empty polls, only one
 /// poll in this many makes one, unless the cached listing shows a file.
 const IDLE_POLLS: u64 = 5;
@@ -39,9 +39,9 @@ pub struct VolumeQueueFiles {
     slots: Arc<VolumeSlotFiles>,
     view: watch::Receiver<Arc<ClusterView>>,
     /// Brokers whose queue directory is known to exist.
-    made: Mutex<BTreeSet<BrokerId>>,
+    created_dirs: Mutex<BTreeSet<BrokerId>>,
     /// Entries that this process has written durably, with their transaction sequence numbers.
-    put: Mutex<BTreeSet<(QueueName, u64)>>,
+    written: Mutex<BTreeSet<(QueueName, u64)>>,
     /// The last entry selected from this broker's queue. The next poll resumes after it.
     last: Mutex<Option<VolumePath>>,
     /// Polls since this broker's queue last held a file.
@@ -49,9 +49,9 @@ pub struct VolumeQueueFiles {
 }
 
 /// The result of reading a queue file.
-enum Found {
-    Nothing,
-    Damaged,
+enum ReadOutcome {
+    Missing,
+    Corrupt,
     File(MarkerQueueFile),
 }
 
@@ -65,33 +65,33 @@ impl VolumeQueueFiles {
             files,
             slots,
             view,
-            made: Mutex::default(),
-            put: Mutex::default(),
+            created_dirs: Mutex::default(),
+            written: Mutex::default(),
             last: Mutex::default(),
             empty_polls: AtomicU64::new(0),
         }
     }
 
-    async fn read(&self, path: &VolumePath, pid: ProducerId) -> Result<Found, VolumeError> {
+    async fn read(&self, path: &VolumePath, pid: ProducerId) -> Result<ReadOutcome, VolumeError> {
         let bytes = match self.files.volume.read(path, MarkerQueueFile::LEN_MAX).await {
             Ok(bytes) => bytes,
-            Err(VolumeError::NotFound { .. }) => return Ok(Found::Nothing),
+            Err(VolumeError::NotFound { .. }) => return Ok(ReadOutcome::Missing),
             Err(VolumeError::TooLarge { len, .. }) => {
                 self.files
-                    .damaged(path, format!("the file is too large ({len} bytes)"), None)
+                    .report_corrupt(path, format!("the file is too large ({len} bytes)"), None)
                     .await;
-                return Ok(Found::Damaged);
+                return Ok(ReadOutcome::Corrupt);
             }
             Err(error) => return Err(error),
         };
         let decoded = format::decode::<MarkerQueueFile>(&bytes);
         let why = match decoded {
-            Ok(file) if file.producer_id == pid.0 => return Ok(Found::File(file)),
+            Ok(file) if file.producer_id == pid.0 => return Ok(ReadOutcome::File(file)),
             Ok(file) => format!("the file belongs to producer {}", file.producer_id),
             Err(error) => error.to_string(),
         };
-        self.files.damaged(path, why, Some(bytes)).await;
-        Ok(Found::Damaged)
+        self.files.report_corrupt(path, why, Some(bytes)).await;
+        Ok(ReadOutcome::Corrupt)
     }
 
     /// Writes an entry unless this process already has and it is still intact. The coordinator
@@ -101,42 +101,43 @@ impl VolumeQueueFiles {
         name: QueueName,
         entry: &MarkerQueueFile,
     ) -> Result<(), QueueFileError> {
-        let put = entry.txn_seq.map(|txn_seq| (name, txn_seq));
-        let known = put.filter(|put| self.put.lock().contains(put));
+        let key = entry.txn_seq.map(|txn_seq| (name, txn_seq));
+        let known = key.filter(|key| self.written.lock().contains(key));
         if let Some((_, txn_seq)) = known {
-            let stands = self.stands(name, txn_seq, entry).await;
-            if stands.map_err(unavailable)? {
+            let is_intact = self.is_queued_or_done(name, txn_seq, entry).await;
+            if is_intact.map_err(unavailable)? {
                 return Ok(());
             }
         }
         self.write_entry(name, entry).await?;
-        let mut known = self.put.lock();
-        if known.len() >= PUT_MAX {
+        let mut known = self.written.lock();
+        if known.len() >= WRITTEN_MAX {
             known.clear();
         }
-        known.extend(put);
+        known.extend(key);
         Ok(())
     }
 
     /// Whether a previously written entry is still queued unchanged, or has been completed.
-    async fn stands(
+    async fn is_queued_or_done(
         &self,
         name: QueueName,
         txn_seq: u64,
         entry: &MarkerQueueFile,
     ) -> Result<bool, VolumeError> {
         match self.read(&entry_path(name), name.pid).await? {
-            Found::File(file) => return Ok(waits(&file, entry)),
-            Found::Damaged => return Ok(false),
-            Found::Nothing => {}
+            ReadOutcome::File(file) => return Ok(is_queued_as(&file, entry)),
+            ReadOutcome::Corrupt => return Ok(false),
+            ReadOutcome::Missing => {}
         }
-        let wanted = entry.asked();
+        let wanted = entry.pending_work();
         Ok(
             match self.read(&done_path(name, txn_seq), name.pid).await? {
-                Found::File(done) => {
-                    done.is_same_decision(entry) && done.asked().shared_with(&wanted) == wanted
+                ReadOutcome::File(done) => {
+                    done.is_same_decision(entry)
+                        && done.pending_work().shared_with(&wanted) == wanted
                 }
-                Found::Damaged | Found::Nothing => false,
+                ReadOutcome::Corrupt | ReadOutcome::Missing => false,
             },
         )
     }
@@ -152,17 +153,17 @@ impl VolumeQueueFiles {
         let claim = slot.and_then(|slot| self.slots.claim_of(slot));
         let claim = claim.ok_or(QueueFileError::Stale)?;
         let path = entry_path(name);
-        if !self.made.lock().contains(&name.to) {
-            let made = self.files.volume.create_dir_all(&path.parent()).await;
-            made.map_err(unavailable)?;
-            self.made.lock().insert(name.to);
+        if !self.created_dirs.lock().contains(&name.to) {
+            let created = self.files.volume.create_dir_all(&path.parent()).await;
+            created.map_err(unavailable)?;
+            self.created_dirs.lock().insert(name.to);
         }
         let found = self.read(&path, name.pid).await.map_err(unavailable)?;
-        let Found::File(file) = found else {
-            return put(&claim, &path, entry).await;
+        let ReadOutcome::File(file) = found else {
+            return write_file(&claim, &path, entry).await;
         };
         if is_obsolete(&file, entry) {
-            return put(&claim, &path, entry).await;
+            return write_file(&claim, &path, entry).await;
         }
         if !file.is_same_decision(entry) {
             let (found, txn_seq) = (file.txn_seq, entry.txn_seq);
@@ -174,18 +175,18 @@ impl VolumeQueueFiles {
             );
             return Err(QueueFileError::Taken { found, txn_seq });
         }
-        let (asked, wanted) = (file.asked(), entry.asked());
-        let both = asked.shared_with(&wanted);
-        if both == wanted {
-            return put(&claim, &path, entry).await;
+        let (queued, wanted) = (file.pending_work(), entry.pending_work());
+        let common = queued.shared_with(&wanted);
+        if common == wanted {
+            return write_file(&claim, &path, entry).await;
         }
-        if both != asked {
-            put(&claim, &path, &entry.asking(&both)).await?;
+        if common != queued {
+            write_file(&claim, &path, &entry.with_work(&common)).await?;
         }
         Err(QueueFileError::Waits)
     }
 
-    async fn own_entries(&self) -> Result<Vec<Received>, VolumeError> {
+    async fn own_entries(&self) -> Result<Vec<ReceivedEntry>, VolumeError> {
         let dir = layout::marker_queue_dir(self.files.broker);
         let looks_empty = match self.files.volume.list(&dir).await {
             // No entry was ever queued for this broker. If that is stale, the next poll finds it.
@@ -196,22 +197,22 @@ impl VolumeQueueFiles {
         if looks_empty && polls > IDLE_POLLS && !polls.is_multiple_of(IDLE_POLLS) {
             return Ok(Vec::new());
         }
-        let listed = self.files.fresh_list(&dir).await?;
+        let listed = self.files.list_uncached(&dir).await?;
         if !listed.is_empty() {
             self.empty_polls.store(0, Ordering::Relaxed);
         }
         let mut received = Vec::new();
-        for path in self.turn(&dir, &listed) {
-            let Some(Place::MarkerQueue(_, pid, record_epoch)) = Place::parse(&path) else {
+        for path in self.select_entries(&dir, &listed) {
+            let Some(StateFile::MarkerQueue(_, pid, record_epoch)) = StateFile::parse(&path) else {
                 continue;
             };
             match self.read(&path, pid).await {
-                Ok(Found::File(file)) => received.push(Received {
+                Ok(ReadOutcome::File(file)) => received.push(ReceivedEntry {
                     pid,
                     record_epoch,
                     file,
                 }),
-                Ok(Found::Nothing | Found::Damaged) => {}
+                Ok(ReadOutcome::Missing | ReadOutcome::Corrupt) => {}
                 // One unreadable entry must not block the others.
                 Err(error) => tracing::warn!(%path, %error, "failed to read a marker queue entry"),
             }
@@ -220,39 +221,40 @@ impl VolumeQueueFiles {
     }
 
     /// Selects the entries for this poll round-robin, so that stuck entries cannot starve others.
-    fn turn(&self, dir: &VolumePath, listed: &[DirEntry]) -> Vec<VolumePath> {
+    fn select_entries(&self, dir: &VolumePath, listed: &[DirEntry]) -> Vec<VolumePath> {
         let paths = listed.iter().map(|entry| dir.join(&entry.name));
         let is_entry =
-            |path: &VolumePath| matches!(Place::parse(path), Some(Place::MarkerQueue(..)));
+            |path: &VolumePath| matches!(StateFile::parse(path), Some(StateFile::MarkerQueue(..)));
         let mut paths: Vec<VolumePath> = paths.filter(is_entry).collect();
         paths.sort();
         let mut last = self.last.lock();
         let seen = |path: &VolumePath| last.as_ref().is_some_and(|last| path <= last);
         let first = paths.partition_point(seen);
         paths.rotate_left(first);
-        paths.truncate(TAKE);
+        paths.truncate(POLL_ENTRIES_MAX);
         *last = paths.last().cloned();
         paths
     }
 
-    async fn set_done(&self, one: &Received) -> Result<(), VolumeError> {
+    async fn set_done(&self, received: &ReceivedEntry) -> Result<(), VolumeError> {
         let own = self.files.broker;
-        let entry = Place::MarkerQueue(own, one.pid, one.record_epoch).path();
-        match self.read(&entry, one.pid).await? {
-            Found::File(file) => {
-                let (asked, done) = (file.asked(), one.file.asked());
-                if !file.is_same_decision(&one.file) || asked.shared_with(&done) != asked {
+        let entry = StateFile::MarkerQueue(own, received.pid, received.record_epoch).path();
+        match self.read(&entry, received.pid).await? {
+            ReadOutcome::File(file) => {
+                let (queued, done) = (file.pending_work(), received.file.pending_work());
+                if !file.is_same_decision(&received.file) || queued.shared_with(&done) != queued {
                     return Ok(());
                 }
             }
             // The entry is gone, so a rename could only affect the producer's next entry.
-            Found::Nothing => return self.slots.owned.sync_dir(&entry.parent()).await,
-            Found::Damaged => {}
+            ReadOutcome::Missing => return self.slots.owned.sync_dir(&entry.parent()).await,
+            ReadOutcome::Corrupt => {}
         }
-        match one.file.txn_seq {
-            None => self.files.remove_if_there(&entry).await?,
+        match received.file.txn_seq {
+            None => self.files.remove_if_exists(&entry).await?,
             Some(txn_seq) => {
-                let done = Place::MarkerDone(own, one.pid, one.record_epoch, txn_seq).path();
+                let done =
+                    StateFile::MarkerDone(own, received.pid, received.record_epoch, txn_seq).path();
                 match self.files.volume.rename(&entry, &done).await {
                     // Already removed by its owner, or renamed by a call whose response was lost.
                     Err(error) if !error.is_not_found() => return Err(error),
@@ -263,40 +265,42 @@ impl VolumeQueueFiles {
         self.slots.owned.sync_dir(&entry.parent()).await
     }
 
-    async fn standing(
+    async fn entry_status(
         &self,
         name: QueueName,
         txn_seq: u64,
         wanted: &MarkerQueueFile,
-    ) -> Result<Standing, VolumeError> {
+    ) -> Result<QueueEntryStatus, VolumeError> {
         // Read the entry first: if it is renamed concurrently, the done file is found below.
         let entry = self.read(&entry_path(name), name.pid).await?;
         let done = done_path(name, txn_seq);
         match self.read(&done, name.pid).await? {
-            Found::File(file) if file.is_same_decision(wanted) => {
+            ReadOutcome::File(file) if file.is_same_decision(wanted) => {
                 // The caller drops state based on this file, so it must survive a power cut.
                 self.slots.owned.sync_dir(&done.parent()).await?;
-                return Ok(Standing::Done(Box::new(file)));
+                return Ok(QueueEntryStatus::Done(Box::new(file)));
             }
-            Found::File(file) => {
+            ReadOutcome::File(file) => {
                 let found = file.txn_seq;
                 tracing::error!(
                     path = %done,
                     ?found,
                     "removing a marker queue done file that belongs to another transaction"
                 );
-                self.files.remove_if_there(&done).await?;
+                self.files.remove_if_exists(&done).await?;
             }
-            Found::Damaged => self.files.remove_if_there(&done).await?,
-            Found::Nothing => {}
+            ReadOutcome::Corrupt => self.files.remove_if_exists(&done).await?,
+            ReadOutcome::Missing => {}
         }
         Ok(match entry {
-            Found::File(file) if waits(&file, wanted) => Standing::Queued,
-            Found::File(_) | Found::Damaged | Found::Nothing => Standing::Missing,
+            ReadOutcome::File(file) if is_queued_as(&file, wanted) => QueueEntryStatus::Queued,
+            ReadOutcome::File(_) | ReadOutcome::Corrupt | ReadOutcome::Missing => {
+                QueueEntryStatus::Missing
+            }
         })
     }
 
-    async fn everything(&self) -> Result<Vec<Stray>, VolumeError> {
+    async fn list_all(&self) -> Result<Vec<ListedFile>, VolumeError> {
         let root = layout::marker_queues_dir();
         let queues = match self.files.volume.list(&root).await {
             Err(VolumeError::NotFound { .. }) => return Ok(Vec::new()),
@@ -307,15 +311,15 @@ impl VolumeQueueFiles {
             let dir = root.join(&queue.name);
             for entry in self.files.volume.list(&dir).await? {
                 let path = dir.join(&entry.name);
-                let (to, pid, record_epoch, done) = match Place::parse(&path) {
-                    Some(Place::MarkerQueue(to, pid, epoch)) => (to, pid, epoch, None),
-                    Some(Place::MarkerDone(to, pid, epoch, seq)) => (to, pid, epoch, Some(seq)),
+                let (to, pid, record_epoch, done) = match StateFile::parse(&path) {
+                    Some(StateFile::MarkerQueue(to, pid, epoch)) => (to, pid, epoch, None),
+                    Some(StateFile::MarkerDone(to, pid, epoch, seq)) => (to, pid, epoch, Some(seq)),
                     _ => continue,
                 };
                 let file = match self.read(&path, pid).await {
-                    Ok(Found::Nothing) => continue,
-                    Ok(Found::Damaged) => None,
-                    Ok(Found::File(file)) => Some(file),
+                    Ok(ReadOutcome::Missing) => continue,
+                    Ok(ReadOutcome::Corrupt) => None,
+                    Ok(ReadOutcome::File(file)) => Some(file),
                     Err(error) => {
                         tracing::warn!(%path, %error, "failed to read a marker queue entry");
                         continue;
@@ -326,14 +330,14 @@ impl VolumeQueueFiles {
                     pid,
                     record_epoch,
                 };
-                found.push(Stray { name, done, file });
+                found.push(ListedFile { name, done, file });
             }
         }
         Ok(found)
     }
 
     async fn unlink(&self, path: &VolumePath) -> Result<(), QueueFileError> {
-        let removed = self.files.remove_if_there(path).await;
+        let removed = self.files.remove_if_exists(path).await;
         removed.map_err(unavailable)?;
         let synced = self.slots.owned.sync_dir(&path.parent()).await;
         synced.map_err(unavailable)
@@ -348,28 +352,31 @@ fn is_obsolete(file: &MarkerQueueFile, next: &MarkerQueueFile) -> bool {
 }
 
 /// Whether `file` requests the same work as `wanted`, with at least its coordinator epoch.
-fn waits(file: &MarkerQueueFile, wanted: &MarkerQueueFile) -> bool {
+fn is_queued_as(file: &MarkerQueueFile, wanted: &MarkerQueueFile) -> bool {
     file.is_same_decision(wanted)
-        && file.asked() == wanted.asked()
+        && file.pending_work() == wanted.pending_work()
         && file.coordinator_epoch >= wanted.coordinator_epoch
 }
 
-async fn put(
+async fn write_file(
     claim: &Claim,
     path: &VolumePath,
     entry: &MarkerQueueFile,
 ) -> Result<(), QueueFileError> {
     let bytes =
         format::encode(entry).map_err(|error| QueueFileError::Unavailable(error.to_string()))?;
-    claim.put(path, with_sum(&bytes)).await.map_err(owned_error)
+    claim
+        .put(path, with_checksum(&bytes))
+        .await
+        .map_err(owned_error)
 }
 
 fn entry_path(name: QueueName) -> VolumePath {
-    Place::MarkerQueue(name.to, name.pid, name.record_epoch).path()
+    StateFile::MarkerQueue(name.to, name.pid, name.record_epoch).path()
 }
 
 fn done_path(name: QueueName, txn_seq: u64) -> VolumePath {
-    Place::MarkerDone(name.to, name.pid, name.record_epoch, txn_seq).path()
+    StateFile::MarkerDone(name.to, name.pid, name.record_epoch, txn_seq).path()
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "maps errors")]
@@ -393,12 +400,15 @@ impl QueueFiles for VolumeQueueFiles {
         Box::pin(self.put_entry(name, entry))
     }
 
-    fn received(&self) -> BoxFuture<'_, Result<Vec<Received>, QueueFileError>> {
+    fn received(&self) -> BoxFuture<'_, Result<Vec<ReceivedEntry>, QueueFileError>> {
         Box::pin(async move { self.own_entries().await.map_err(unavailable) })
     }
 
-    fn done<'a>(&'a self, one: &'a Received) -> BoxFuture<'a, Result<(), QueueFileError>> {
-        Box::pin(async move { self.set_done(one).await.map_err(unavailable) })
+    fn done<'a>(
+        &'a self,
+        received: &'a ReceivedEntry,
+    ) -> BoxFuture<'a, Result<(), QueueFileError>> {
+        Box::pin(async move { self.set_done(received).await.map_err(unavailable) })
     }
 
     fn look<'a>(
@@ -406,10 +416,10 @@ impl QueueFiles for VolumeQueueFiles {
         name: QueueName,
         txn_seq: u64,
         wanted: &'a MarkerQueueFile,
-    ) -> BoxFuture<'a, Result<Standing, QueueFileError>> {
+    ) -> BoxFuture<'a, Result<QueueEntryStatus, QueueFileError>> {
         Box::pin(async move {
-            let standing = self.standing(name, txn_seq, wanted).await;
-            standing.map_err(unavailable)
+            let status = self.entry_status(name, txn_seq, wanted).await;
+            status.map_err(unavailable)
         })
     }
 
@@ -419,20 +429,20 @@ impl QueueFiles for VolumeQueueFiles {
         txn_seq: u64,
     ) -> BoxFuture<'_, Result<(), QueueFileError>> {
         Box::pin(async move {
-            self.put.lock().remove(&(name, txn_seq));
+            self.written.lock().remove(&(name, txn_seq));
             self.unlink(&done_path(name, txn_seq)).await
         })
     }
 
-    fn all(&self) -> BoxFuture<'_, Result<Vec<Stray>, QueueFileError>> {
-        Box::pin(async move { self.everything().await.map_err(unavailable) })
+    fn all(&self) -> BoxFuture<'_, Result<Vec<ListedFile>, QueueFileError>> {
+        Box::pin(async move { self.list_all().await.map_err(unavailable) })
     }
 
-    fn remove<'a>(&'a self, stray: &'a Stray) -> BoxFuture<'a, Result<(), QueueFileError>> {
+    fn remove<'a>(&'a self, listed: &'a ListedFile) -> BoxFuture<'a, Result<(), QueueFileError>> {
         Box::pin(async move {
-            let path = match stray.done {
-                Some(txn_seq) => done_path(stray.name, txn_seq),
-                None => entry_path(stray.name),
+            let path = match listed.done {
+                Some(txn_seq) => done_path(listed.name, txn_seq),
+                None => entry_path(listed.name),
             };
             self.unlink(&path).await
         })

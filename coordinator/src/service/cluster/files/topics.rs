@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use store_adapter::ids::ShardId;
 use store_adapter::volume::owned::{Claim, OwnedError};
-use store_adapter::volume::sum::with_sum;
+use store_adapter::volume::sum::with_checksum;
 use store_adapter::volume::{VolumeError, VolumePath};
 use uuid::Uuid;
 
@@ -16,14 +16,14 @@ use crate::service::cluster::view::{Topic, TopicIndex};
 use crate::volume::format::{
     self, AssignmentFile, Extra, Format, TopicConfigFile, TopicIdFile, TopicTombstone,
 };
-use crate::volume::layout::{self, Place};
+use crate::volume::layout::{self, StateFile};
 
 /// How long a deleted topic's tombstone is kept. A broker that is offline longer may miss it.
-const TOMBSTONE_KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1000;
+const TOMBSTONE_RETENTION_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
 /// The state of a topic name according to its files.
 #[derive(Debug)]
-pub(in crate::service::cluster) enum Found {
+pub(in crate::service::cluster) enum LoadedTopic {
     /// There is no such topic.
     Absent,
     /// The topic was deleted, and its ID file is marked accordingly.
@@ -31,21 +31,21 @@ pub(in crate::service::cluster) enum Found {
     /// The topic exists.
     Topic(Topic),
     /// The topic exists, but its files are corrupt.
-    Damaged,
+    Corrupt,
 }
 
 /// The controller's existing state, against which a topic's files are checked.
 #[derive(Debug)]
-pub(in crate::service::cluster) struct Known<'a> {
+pub(in crate::service::cluster) struct KnownState<'a> {
     /// Topics and tombstones.
     pub(in crate::service::cluster) topics: &'a TopicIndex,
     /// Whether `topics` includes every tombstone on the volume.
-    pub(in crate::service::cluster) every_tombstone: bool,
+    pub(in crate::service::cluster) has_all_tombstones: bool,
     /// The previous assignment.
     pub(in crate::service::cluster) assignment: Option<&'a AssignmentFile>,
 }
 
-impl Known<'_> {
+impl KnownState<'_> {
     /// Whether a topic of this name was once committed.
     fn is_assigned(&self, name: &str) -> bool {
         self.assignment
@@ -100,7 +100,7 @@ impl TopicFiles {
             why: error.to_string(),
         })?;
         let draft = self.claim.begin_private().await?;
-        let filled = draft.file().write_at(0, &[with_sum(&bytes)]).await;
+        let filled = draft.file().write_at(0, &[with_checksum(&bytes)]).await;
         if let Err(error) = filled {
             self.claim.abandon(draft).await;
             return Err(OwnedError::NotApplied(error));
@@ -123,11 +123,11 @@ impl TopicFiles {
         now_ms: i64,
     ) -> Result<BTreeSet<Uuid>, OwnedError> {
         let dir = layout::deleted_dir();
-        let names = self.files.fresh_list(&dir).await;
+        let names = self.files.list_uncached(&dir).await;
         let mut deleted = BTreeSet::new();
         for entry in names.map_err(OwnedError::NotApplied)? {
             let path = dir.join(&entry.name);
-            let Some(Place::TopicDeleted(id)) = Place::parse(&path) else {
+            let Some(StateFile::TopicDeleted(id)) = StateFile::parse(&path) else {
                 continue;
             };
             // The file name alone proves the deletion. The content is only needed for expiry.
@@ -138,7 +138,7 @@ impl TopicFiles {
                 Err(error) => return Err(error),
             };
             let age_ms = now_ms.saturating_sub(tombstone.deleted_ms);
-            if age_ms > TOMBSTONE_KEPT_MS && self.is_buried(&tombstone).await? {
+            if age_ms > TOMBSTONE_RETENTION_MS && self.is_tombstone_redundant(&tombstone).await? {
                 self.claim.forget(&path).await?;
             }
         }
@@ -147,11 +147,11 @@ impl TopicFiles {
 
     /// Whether the topic's ID file is marked deleted or has a new ID, making the tombstone
     /// redundant.
-    async fn is_buried(&self, tombstone: &TopicTombstone) -> Result<bool, OwnedError> {
+    async fn is_tombstone_redundant(&self, tombstone: &TopicTombstone) -> Result<bool, OwnedError> {
         if topic_name::validate(&tombstone.name).is_err() {
             return Ok(false);
         }
-        let path = Place::TopicId(self.dir(&tombstone.name)).path();
+        let path = StateFile::TopicId(self.dir(&tombstone.name)).path();
         match self.files.read::<TopicIdFile>(&self.claim, &path).await {
             Ok(Some(found)) => Ok(found.deleted || found.topic_id != tombstone.topic_id),
             Ok(None) | Err(OwnedError::Damaged { .. }) => Ok(false),
@@ -161,16 +161,16 @@ impl TopicFiles {
 
     /// Lists the topic directories. Must be called before any topic is read.
     pub(in crate::service::cluster) async fn find_dirs(&mut self) -> Result<(), OwnedError> {
-        let entries = self.files.fresh_list(&VolumePath::root()).await;
+        let entries = self.files.list_uncached(&VolumePath::root()).await;
         for entry in entries.map_err(OwnedError::NotApplied)? {
             let mut topic = topic_dirs::topic_of(&entry.name).filter(|_| entry.is_dir);
             // Such a directory may be read-only, and looking for a missing file writes a probe.
             if topic == Some(&entry.name) && layout::is_foreign(&entry.name) {
-                let path = Place::TopicId(entry.name.clone()).path();
+                let path = StateFile::TopicId(entry.name.clone()).path();
                 let is_topic = self.files.volume.open(&path).await.is_ok();
                 topic = topic.filter(|_| is_topic);
             }
-            self.dirs.found(&entry.name, topic);
+            self.dirs.record(&entry.name, topic);
         }
         Ok(())
     }
@@ -181,42 +181,44 @@ impl TopicFiles {
     pub(in crate::service::cluster) async fn load(
         &self,
         name: &str,
-        known: &Known<'_>,
-    ) -> Result<Found, OwnedError> {
-        let path = Place::TopicId(self.dir(name)).path();
+        known: &KnownState<'_>,
+    ) -> Result<LoadedTopic, OwnedError> {
+        let path = StateFile::TopicId(self.dir(name)).path();
         let file: TopicIdFile = match self.files.read(&self.claim, &path).await {
             Ok(Some(file)) => file,
             Ok(None) if known.is_assigned(name) => {
                 let why =
                     "the file is missing, but the topic is in the cluster assignment".to_owned();
-                self.files.damaged(&path, why, None).await;
-                return Ok(Found::Damaged);
+                self.files.report_corrupt(&path, why, None).await;
+                return Ok(LoadedTopic::Corrupt);
             }
-            Ok(None) => return Ok(Found::Absent),
-            Err(OwnedError::Damaged { .. }) => return Ok(Found::Damaged),
+            Ok(None) => return Ok(LoadedTopic::Absent),
+            Err(OwnedError::Damaged { .. }) => return Ok(LoadedTopic::Corrupt),
             Err(error) => return Err(error),
         };
         if file.deleted {
-            return Ok(Found::Deleted(file.topic_id));
+            return Ok(LoadedTopic::Deleted(file.topic_id));
         }
-        let looked_up = !known.every_tombstone && self.has_tombstone(file.topic_id).await?;
-        if looked_up || known.topics.is_deleted(file.topic_id) {
-            self.bury(name, file.topic_id).await?;
-            return Ok(Found::Deleted(file.topic_id));
+        let has_tombstone = !known.has_all_tombstones && self.has_tombstone(file.topic_id).await?;
+        if has_tombstone || known.topics.is_deleted(file.topic_id) {
+            self.mark_deleted(name, file.topic_id).await?;
+            return Ok(LoadedTopic::Deleted(file.topic_id));
         }
-        let twin = known.topics.by_id(file.topic_id);
-        let twin = twin.filter(|twin| *twin.name != *name);
-        let why = match (&file.name, twin) {
-            (Some(inside), _) if inside != name => format!("the file belongs to topic {inside:?}"),
-            (_, Some(twin)) => format!("topic {:?} has the same topic id", twin.name),
-            _ => return self.complete(name, file).await,
+        let same_id = known.topics.by_id(file.topic_id);
+        let same_id = same_id.filter(|same_id| *same_id.name != *name);
+        let why = match (&file.name, same_id) {
+            (Some(stored_name), _) if stored_name != name => {
+                format!("the file belongs to topic {stored_name:?}")
+            }
+            (_, Some(same_id)) => format!("topic {:?} has the same topic id", same_id.name),
+            _ => return self.build_topic(name, file).await,
         };
-        self.files.damaged(&path, why, None).await;
-        Ok(Found::Damaged)
+        self.files.report_corrupt(&path, why, None).await;
+        Ok(LoadedTopic::Corrupt)
     }
 
     async fn has_tombstone(&self, id: Uuid) -> Result<bool, OwnedError> {
-        let path = Place::TopicDeleted(id).path();
+        let path = StateFile::TopicDeleted(id).path();
         match self.files.read::<TopicTombstone>(&self.claim, &path).await {
             Ok(found) => Ok(found.is_some()),
             Err(OwnedError::Damaged { .. }) => Ok(true),
@@ -225,12 +227,12 @@ impl TopicFiles {
     }
 
     /// Builds the topic from its valid ID file and its config file.
-    async fn complete(&self, name: &str, file: TopicIdFile) -> Result<Found, OwnedError> {
-        let path = Place::TopicConfig(self.dir(name)).path();
+    async fn build_topic(&self, name: &str, file: TopicIdFile) -> Result<LoadedTopic, OwnedError> {
+        let path = StateFile::TopicConfig(self.dir(name)).path();
         let config = match self.files.read::<TopicConfigFile>(&self.claim, &path).await {
             Ok(config) => config.unwrap_or_default(),
             // Do not fall back to default configs: their retention could delete records.
-            Err(OwnedError::Damaged { .. }) => return Ok(Found::Damaged),
+            Err(OwnedError::Damaged { .. }) => return Ok(LoadedTopic::Corrupt),
             Err(error) => return Err(error),
         };
         let partitions = match file.partitions {
@@ -242,15 +244,15 @@ impl TopicFiles {
                 "the number of partitions must be between 1 and {TOPIC_PARTITIONS_MAX}, but is \
                  {partitions}"
             );
-            let path = Place::TopicId(self.dir(name)).path();
-            self.files.damaged(&path, why, None).await;
-            return Ok(Found::Damaged);
+            let path = StateFile::TopicId(self.dir(name)).path();
+            self.files.report_corrupt(&path, why, None).await;
+            return Ok(LoadedTopic::Corrupt);
         }
         let shards = match file.shards {
             Some(shards) => shards.into_iter().map(ShardId).collect(),
             None => (0..partitions).map(|_| ShardId(0)).collect(),
         };
-        Ok(Found::Topic(Topic {
+        Ok(LoadedTopic::Topic(Topic {
             id: file.topic_id,
             name: name.into(),
             shards,
@@ -262,7 +264,7 @@ impl TopicFiles {
     async fn count_partitions(&self, name: &str) -> Result<u32, OwnedError> {
         let names = self
             .files
-            .fresh_list(&layout::topic_dir(&self.dir(name)))
+            .list_uncached(&layout::topic_dir(&self.dir(name)))
             .await;
         let names = names.map_err(OwnedError::NotApplied)?;
         let numbers = names.iter().filter(|entry| entry.is_dir);
@@ -277,14 +279,14 @@ impl TopicFiles {
     ) -> Result<(), OwnedError> {
         self.dirs.reserve(&topic.name);
         let dir = self.dir(&topic.name);
-        let made = self
+        let created = self
             .files
             .volume
             .create_dir_all(&layout::topic_dir(&dir))
             .await;
-        made.map_err(OwnedError::NotApplied)?;
+        created.map_err(OwnedError::NotApplied)?;
         let config = TopicConfigFile::from_configs(&topic.configs);
-        let path = Place::TopicConfig(dir.clone()).path();
+        let path = StateFile::TopicConfig(dir.clone()).path();
         self.files.replace(&self.claim, &path, &config).await?;
         let file = TopicIdFile {
             topic_id: topic.id,
@@ -294,7 +296,7 @@ impl TopicFiles {
             deleted: false,
             extra: Extra::new(),
         };
-        let path = Place::TopicId(dir).path();
+        let path = StateFile::TopicId(dir).path();
         self.files.replace(&self.claim, &path, &file).await
     }
 
@@ -304,7 +306,7 @@ impl TopicFiles {
         name: &str,
         configs: &BTreeMap<String, String>,
     ) -> Result<(), OwnedError> {
-        let path = Place::TopicConfig(self.dir(name)).path();
+        let path = StateFile::TopicConfig(self.dir(name)).path();
         let config = TopicConfigFile::from_configs(configs);
         self.files.replace(&self.claim, &path, &config).await
     }
@@ -315,10 +317,10 @@ impl TopicFiles {
         name: &str,
         shards: &[ShardId],
     ) -> Result<(), OwnedError> {
-        let path = Place::TopicId(self.dir(name)).path();
+        let path = StateFile::TopicId(self.dir(name)).path();
         let Some(mut file) = self.files.read::<TopicIdFile>(&self.claim, &path).await? else {
             let why = "the file is missing, but the topic exists".to_owned();
-            return Err(self.files.damaged(&path, why, None).await);
+            return Err(self.files.report_corrupt(&path, why, None).await);
         };
         file.partitions = Some(u32::try_from(shards.len()).unwrap_or(u32::MAX));
         file.shards = Some(shards.iter().map(|shard| shard.0).collect());
@@ -337,17 +339,17 @@ impl TopicFiles {
             deleted_ms: now_ms,
             extra: Extra::new(),
         };
-        let path = Place::TopicDeleted(topic.id).path();
+        let path = StateFile::TopicDeleted(topic.id).path();
         self.files.replace(&self.claim, &path, &tombstone).await
     }
 
     /// Marks a topic's ID file as deleted.
-    pub(in crate::service::cluster) async fn bury(
+    pub(in crate::service::cluster) async fn mark_deleted(
         &self,
         name: &str,
         id: Uuid,
     ) -> Result<(), OwnedError> {
-        let path = Place::TopicId(self.dir(name)).path();
+        let path = StateFile::TopicId(self.dir(name)).path();
         let tombstone = TopicIdFile::tombstone(id);
         self.files.replace(&self.claim, &path, &tombstone).await
     }
@@ -361,7 +363,7 @@ impl TopicFiles {
     pub(in crate::service::cluster) async fn read_assignment(
         &self,
     ) -> Result<Option<AssignmentFile>, VolumeError> {
-        let path = Place::Assignment.path();
+        let path = StateFile::Assignment.path();
         let read = self.files.volume.read(&path, AssignmentFile::LEN_MAX);
         let bytes = match read.await {
             Ok(bytes) => bytes,
@@ -372,7 +374,7 @@ impl TopicFiles {
             Ok(file) => Ok(Some(file)),
             Err(error) => {
                 self.files
-                    .damaged(&path, error.to_string(), Some(bytes))
+                    .report_corrupt(&path, error.to_string(), Some(bytes))
                     .await;
                 Ok(None)
             }
@@ -384,7 +386,7 @@ impl TopicFiles {
         &self,
         file: &AssignmentFile,
     ) -> Result<(), OwnedError> {
-        let path = Place::Assignment.path();
+        let path = StateFile::Assignment.path();
         self.files.replace(&self.claim, &path, file).await
     }
 }

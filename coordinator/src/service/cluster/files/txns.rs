@@ -6,13 +6,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use store_adapter::ids::OwnerEpoch;
 use store_adapter::runtime::BoxFuture;
-use store_adapter::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
+use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 
 use super::Files;
 use crate::service::txns::{SlotFileError, SlotFiles};
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{SlotText, TXN_SLOTS, TxnSlotFile};
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 /// The transaction slots that this broker owns. Await its futures only in I/O tasks.
 #[derive(Debug)]
@@ -43,8 +43,8 @@ impl VolumeSlotFiles {
         self.claim_of(slot).ok_or(SlotFileError::Stale)
     }
 
-    async fn take(&self, slot: u32, epoch: OwnerEpoch) -> Result<TxnSlotFile, OwnedError> {
-        let owner = PresentOwner {
+    async fn take_over(&self, slot: u32, epoch: OwnerEpoch) -> Result<TxnSlotFile, OwnedError> {
+        let owner = CurrentOwner {
             epoch,
             broker: self.files.broker,
             instance: self.instance,
@@ -52,23 +52,23 @@ impl VolumeSlotFiles {
         let claim = self.owned.take_over(Area::TxnSlot(slot), owner).await?;
         let found: Option<TxnSlotFile> = self
             .files
-            .read(&claim, &Place::TxnSlot(slot).path())
+            .read(&claim, &StateFile::TxnSlot(slot).path())
             .await?;
-        let previous = Place::TxnSlotPrevious(slot).path();
+        let previous = StateFile::TxnSlotPrevious(slot).path();
         if let Some(file) = &found {
-            if let Some(id) = file.ids.keys().find(|id| !is_of(id, slot)) {
+            if let Some(id) = file.ids.keys().find(|id| !belongs_to_slot(id, slot)) {
                 // Fail before this file overwrites the previous generation, which a repair needs.
-                let path = Place::TxnSlot(slot).path();
+                let path = StateFile::TxnSlot(slot).path();
                 let why = format!("transactional id {id:?} belongs to another slot");
-                return Err(self.files.damaged(&path, why, None).await);
+                return Err(self.files.report_corrupt(&path, why, None).await);
             }
             self.files.replace(&claim, &previous, file).await?;
         } else {
             let before: Option<TxnSlotFile> = self.files.read(&claim, &previous).await?;
             if before.is_some() {
                 let why = "the file is missing, but a previous generation of it exists".to_owned();
-                let path = Place::TxnSlot(slot).path();
-                return Err(self.files.damaged(&path, why, None).await);
+                let path = StateFile::TxnSlot(slot).path();
+                return Err(self.files.report_corrupt(&path, why, None).await);
             }
         }
         self.claims.lock().insert(slot, Arc::new(claim));
@@ -82,13 +82,16 @@ impl SlotFiles for VolumeSlotFiles {
         slot: u32,
         epoch: OwnerEpoch,
     ) -> BoxFuture<'_, Result<TxnSlotFile, SlotFileError>> {
-        Box::pin(async move { self.take(slot, epoch).await.map_err(file_error) })
+        Box::pin(async move { self.take_over(slot, epoch).await.map_err(file_error) })
     }
 
     fn load(&self, slot: u32) -> BoxFuture<'_, Result<TxnSlotFile, SlotFileError>> {
         Box::pin(async move {
             let claim = self.claimed(slot)?;
-            let found = self.files.read(&claim, &Place::TxnSlot(slot).path()).await;
+            let found = self
+                .files
+                .read(&claim, &StateFile::TxnSlot(slot).path())
+                .await;
             Ok(found.map_err(file_error)?.unwrap_or_default())
         })
     }
@@ -103,16 +106,16 @@ impl SlotFiles for VolumeSlotFiles {
     fn replace(&self, slot: u32, text: SlotText) -> BoxFuture<'_, Result<(), SlotFileError>> {
         Box::pin(async move {
             let claim = self.claimed(slot)?;
-            let path = Place::TxnSlot(slot).path();
+            let path = StateFile::TxnSlot(slot).path();
             let replaced = claim.replace_reusing(&path, text.bytes().clone()).await;
-            self.files.note_write(&path, &replaced);
+            self.files.record_write(&path, &replaced);
             replaced.map_err(file_error)
         })
     }
 }
 
 /// Whether a transactional ID hashes to `slot`.
-fn is_of(id: &str, slot: u32) -> bool {
+fn belongs_to_slot(id: &str, slot: u32) -> bool {
     fnv1a32(id.as_bytes()).checked_rem(TXN_SLOTS) == Some(slot)
 }
 

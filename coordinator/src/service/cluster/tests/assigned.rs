@@ -14,15 +14,15 @@ use crate::machine::group::GroupError;
 use crate::service::groups::{GroupConfig, Route};
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{AssignmentFile, decode, encode};
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 fn assignment(site: &Site) -> AssignmentFile {
     let files = site.files();
-    decode(&files[&Place::Assignment.path().to_string()]).unwrap()
+    decode(&files[&StateFile::Assignment.path().to_string()]).unwrap()
 }
 
 fn write(site: &Site, file: &AssignmentFile) {
-    site.put(&Place::Assignment.path(), &encode(file).unwrap());
+    site.put(&StateFile::Assignment.path(), &encode(file).unwrap());
 }
 
 /// A volume created by a standalone broker. The shard, the partition and one transaction slot were
@@ -51,7 +51,7 @@ fn site() -> Site {
     site
 }
 
-fn after_a_heartbeat(site: &Site) {
+fn wait_for_heartbeat(site: &Site) {
     let sleep = site.world.env(9).clock.sleep(Duration::from_secs(2));
     site.world.run(sleep).unwrap();
 }
@@ -64,7 +64,7 @@ fn owner(node: &ClusterNode, assignment: u32) -> OwnerEpoch {
 }
 
 #[test]
-fn it_owns_what_it_is_given_and_changes_nothing() {
+fn follower_owns_its_areas_and_never_writes_the_assignment() {
     let site = site();
     let before = assignment(&site);
     let node = site.start(1);
@@ -72,19 +72,21 @@ fn it_owns_what_it_is_given_and_changes_nothing() {
     assert_eq!(node.shards(), [(ShardId(0), owner(&node, 7))]);
     assert_eq!(node.txn_slots(), [(9, owner(&node, 3))]);
     assert_eq!(node.group_slots(), []);
-    let (asker, new) = (node.clone(), new_topic("b", 1));
-    let refused = site.world.run(async move { asker.create_topic(new).await });
-    assert!(matches!(refused, Some(Err(TopicError::Unavailable(_)))));
+    let (caller, new) = (node.clone(), new_topic("b", 1));
+    let rejected = site
+        .world
+        .run(async move { caller.create_topic(new).await });
+    assert!(matches!(rejected, Some(Err(TopicError::Unavailable(_)))));
     let id = node.view().topics.get("a").unwrap().id;
-    let asker = node.clone();
-    let refused = site.world.run(async move { asker.delete_topic(id).await });
-    assert!(matches!(refused, Some(Err(TopicError::Unavailable(_)))));
-    after_a_heartbeat(&site);
+    let caller = node.clone();
+    let rejected = site.world.run(async move { caller.delete_topic(id).await });
+    assert!(matches!(rejected, Some(Err(TopicError::Unavailable(_)))));
+    wait_for_heartbeat(&site);
     assert_eq!(assignment(&site), before);
 }
 
 #[test]
-fn it_follows_what_is_newer() {
+fn only_a_newer_assignment_is_applied() {
     let site = site();
     let node = site.start(1);
     let first = assignment(&site);
@@ -94,21 +96,21 @@ fn it_follows_what_is_newer() {
     moved.group_slots[4].broker = BrokerId(1);
     moved.group_slots[4].epoch = 2;
     write(&site, &moved);
-    after_a_heartbeat(&site);
+    wait_for_heartbeat(&site);
     assert_eq!(node.shards(), []);
     assert_eq!(node.group_slots(), [(4, owner(&node, 2))]);
     // An older or unparsable assignment is ignored.
     write(&site, &first);
-    after_a_heartbeat(&site);
+    wait_for_heartbeat(&site);
     assert_eq!(node.shards(), []);
-    site.put(&Place::Assignment.path(), b"{");
-    after_a_heartbeat(&site);
+    site.put(&StateFile::Assignment.path(), b"{");
+    wait_for_heartbeat(&site);
     assert_eq!(node.group_slots(), [(4, owner(&node, 2))]);
-    assert!(!node.damage().is_empty());
+    assert!(!node.corrupt_files().is_empty());
 }
 
 #[test]
-fn a_group_slot_that_it_is_given_while_it_runs_is_not_answered_for_before_it_is_taken_over() {
+fn newly_assigned_group_slot_is_not_served_before_takeover() {
     let site = site();
     let node = site.start(1);
     let running = groups::serve_with(&site.world, node, 1, GroupConfig::default());
@@ -119,7 +121,7 @@ fn a_group_slot_that_it_is_given_while_it_runs_is_not_answered_for_before_it_is_
     file.group_slots[slot].broker = BrokerId(1);
     file.group_slots[slot].epoch += 1;
     write(&site, &file);
-    after_a_heartbeat(&site);
+    wait_for_heartbeat(&site);
     assert!(matches!(running.groups.route("g"), Route::Here { .. }));
     let admitted = running.groups.admit("g");
     assert_eq!(admitted, Err(GroupError::NotCoordinator));

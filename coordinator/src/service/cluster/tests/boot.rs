@@ -5,18 +5,18 @@ use store_adapter::local::LocalIdentity;
 use store_adapter::volume::VolumePath;
 
 use super::super::{NodeStatus, StartError};
-use super::world::{How, Interrupt, Site, World, host};
+use super::world::{Interrupt, InterruptMode, Site, World, host};
 use super::{create, new_topic};
 use crate::volume::format::{Health, Registration, decode};
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 fn registration(site: &Site) -> Registration {
-    let bytes = &site.files()[Place::Broker(BrokerId(0)).path().as_str()];
+    let bytes = &site.files()[StateFile::Broker(BrokerId(0)).path().as_str()];
     decode(bytes).unwrap()
 }
 
 #[test]
-fn a_first_start_makes_a_cluster_that_owns_everything() {
+fn first_start_creates_a_cluster_and_owns_every_area() {
     let site = Site::new(&World::new(1));
     let node = site.start(0);
     let view = node.view();
@@ -37,11 +37,11 @@ fn a_first_start_makes_a_cluster_that_owns_everything() {
     assert_eq!(assignment.group_slots.len(), 50);
     assert_eq!(assignment.brokers[0].health, Health::Alive);
     assert_eq!(assignment.brokers[0].listeners, site.config.listeners);
-    assert!(node.damage().is_empty());
+    assert!(node.corrupt_files().is_empty());
 }
 
 #[test]
-fn a_clean_stop_and_a_kill_on_the_same_host_start_again_at_once() {
+fn restart_on_the_same_host_does_not_wait_after_a_stop_or_kill() {
     let world = World::new(2);
     let mut site = Site::new(&world);
     let node = site.start(0);
@@ -69,33 +69,33 @@ fn a_clean_stop_and_a_kill_on_the_same_host_start_again_at_once() {
 }
 
 #[test]
-fn the_heartbeat_moves_without_growing_the_file() {
+fn heartbeat_advances_without_growing_the_file() {
     let world = World::new(3);
     let site = Site::new(&world);
     let _node = site.start(0);
-    world.pass(Duration::from_millis(1500));
-    let path = Place::Broker(BrokerId(0)).path();
+    world.advance(Duration::from_millis(1500));
+    let path = StateFile::Broker(BrokerId(0)).path();
     let len = site.files()[path.as_str()].len();
     let before = registration(&site).counter;
-    world.pass(Duration::from_secs(20));
+    world.advance(Duration::from_secs(20));
     assert_eq!(registration(&site).counter, before + 20);
     assert_eq!(site.files()[path.as_str()].len(), len);
 }
 
 #[test]
-fn a_double_start_on_the_same_host_is_refused() {
+fn double_start_on_the_same_host_is_rejected() {
     let world = World::new(4);
     let mut site = Site::new(&world);
     let node = site.start(0);
     site.host.running = vec![(1, 100)];
     site.host.pid = 2;
     let before = site.files();
-    let refusal = StartError::RunsAlready {
+    let rejection = StartError::RunsAlready {
         broker: BrokerId(0),
         host: "a".into(),
         pid: 1,
     };
-    assert_eq!(site.refused(1), refusal);
+    assert_eq!(site.start_error(1), rejection);
     assert_eq!(site.files(), before);
     assert_eq!(*node.status().borrow(), NodeStatus::Running);
     // A matching PID is not enough: another process may have reused it.
@@ -104,7 +104,7 @@ fn a_double_start_on_the_same_host_is_refused() {
 }
 
 #[test]
-fn a_double_start_on_another_host_is_seen_by_its_heartbeat() {
+fn double_start_on_another_host_is_detected_by_heartbeat() {
     let world = World::new(5);
     let mut site = Site::new(&world);
     site.start(0);
@@ -116,24 +116,24 @@ fn a_double_start_on_another_host_is_seen_by_its_heartbeat() {
 
     site.host = host("c", 1);
     let before = world.now();
-    let refusal = site.refused(2);
+    let rejection = site.start_error(2);
     assert!(
-        matches!(&refusal, StartError::RunsAlready { host, .. } if host == "b"),
-        "{refusal}"
+        matches!(&rejection, StartError::RunsAlready { host, .. } if host == "b"),
+        "{rejection}"
     );
     assert!(world.now() < before + Duration::from_secs(2));
     drop(node);
 }
 
 #[test]
-fn another_broker_that_lives_is_not_pushed_out() {
+fn standalone_start_is_rejected_while_another_broker_runs() {
     let world = World::new(6);
     let mut site = Site::new(&world);
     let node = site.start(0);
     site.host = host("b", 1);
     site.config.broker_id = BrokerId(1);
     assert!(matches!(
-        site.refused(1),
+        site.start_error(1),
         StartError::NotAlone {
             broker: BrokerId(0),
             ..
@@ -153,34 +153,37 @@ fn another_broker_that_lives_is_not_pushed_out() {
 }
 
 #[test]
-fn a_volume_that_is_not_mounted_is_refused_and_left_alone() {
+fn unmounted_volume_is_rejected_and_not_modified() {
     let site = Site::new(&World::new(7));
     site.identity.write("Ej5FZ-ibS9OkVkJmFBdAAA").unwrap();
     assert!(matches!(
-        site.refused(0),
+        site.start_error(0),
         StartError::VolumeMissing { remembered } if remembered == "Ej5FZ-ibS9OkVkJmFBdAAA"
     ));
     assert!(site.files().is_empty());
 }
 
 #[test]
-fn the_volume_of_another_cluster_is_refused_and_left_alone() {
+fn volume_of_another_cluster_is_rejected_and_not_modified() {
     let site = Site::new(&World::new(8));
     site.start(0);
     let before = site.files();
     site.identity.write("Ej5FZ-ibS9OkVkJmFBdAAA").unwrap();
-    assert!(matches!(site.refused(1), StartError::OtherCluster { .. }));
+    assert!(matches!(
+        site.start_error(1),
+        StartError::OtherCluster { .. }
+    ));
     assert_eq!(site.files(), before);
 }
 
 #[test]
-fn a_volume_with_something_on_it_is_no_new_cluster() {
+fn cluster_is_not_created_on_a_non_empty_volume() {
     for (path, is_state) in [
         (VolumePath::root().join("holidays.txt"), true),
         (VolumePath::root().join("t").join(".topic-id.json"), true),
         // Brokers that start together register before one of them creates the cluster.
-        (Place::Broker(BrokerId(3)).path(), false),
-        (Place::Assignment.path(), true),
+        (StateFile::Broker(BrokerId(3)).path(), false),
+        (StateFile::Assignment.path(), true),
         (VolumePath::root().join("lost+found").join("x"), false),
         (VolumePath::root().join("index").join("db"), false),
     ] {
@@ -196,7 +199,7 @@ fn a_volume_with_something_on_it_is_no_new_cluster() {
 }
 
 #[test]
-fn a_new_data_directory_joins_the_volume_that_is_there() {
+fn new_data_directory_joins_the_existing_volume() {
     let world = World::new(10);
     let mut site = Site::new(&world);
     let node = site.start(0);
@@ -211,21 +214,24 @@ fn a_new_data_directory_joins_the_volume_that_is_there() {
 }
 
 #[test]
-fn a_later_layout_is_refused() {
+fn newer_layout_version_is_rejected() {
     let site = Site::new(&World::new(11));
     site.put(
-        &Place::Cluster.path(),
+        &StateFile::Cluster.path(),
         br#"{"version":3,"clusterId":"x","txnSlots":50,"groupSlots":50}"#,
     );
-    assert_eq!(site.refused(0), StartError::UnsupportedVersion { found: 3 });
+    assert_eq!(
+        site.start_error(0),
+        StartError::UnsupportedVersion { found: 3 }
+    );
 }
 
 #[test]
-fn a_volume_that_renames_nothing_is_refused() {
+fn volume_without_rename_support_is_rejected() {
     use store_adapter::volume::memory::{StepFault, StepOutcome};
     let site = Site::new(&World::new(12));
     // Startup creates directories first, then creates and renames a probe file.
-    let hook = Interrupt::new(6, How::Once(StepOutcome::Fail(StepFault::Io)));
+    let hook = Interrupt::new(6, InterruptMode::Once(StepOutcome::Fail(StepFault::Io)));
     let outcome = site.try_start(0, hook).unwrap();
     assert!(
         matches!(&outcome, Err(StartError::NoRename(_))),
@@ -236,7 +242,7 @@ fn a_volume_that_renames_nothing_is_refused() {
 }
 
 #[test]
-fn shards_are_as_many_as_configured_and_never_fewer() {
+fn shard_count_follows_the_config_but_never_shrinks() {
     let world = World::new(13);
     let mut site = Site::new(&world);
     site.config.shards = 4;
@@ -260,7 +266,7 @@ fn shards_are_as_many_as_configured_and_never_fewer() {
 }
 
 #[test]
-fn a_damaged_assignment_stops_the_start_and_is_copied() {
+fn corrupt_assignment_fails_startup_and_is_quarantined() {
     let world = World::new(14);
     let site = Site::new(&world);
     let node = site.start(0);
@@ -268,12 +274,15 @@ fn a_damaged_assignment_stops_the_start_and_is_copied() {
         .run(async move { node.stop().await })
         .unwrap()
         .unwrap();
-    site.put(&Place::Assignment.path(), b"{\"controllerEpoch\":");
-    let refusal = site.refused(1);
-    assert!(matches!(refusal, StartError::Damaged { .. }), "{refusal}");
+    site.put(&StateFile::Assignment.path(), b"{\"controllerEpoch\":");
+    let rejection = site.start_error(1);
+    assert!(
+        matches!(rejection, StartError::Damaged { .. }),
+        "{rejection}"
+    );
     let files = site.files();
     assert_eq!(
-        files[Place::Assignment.path().as_str()],
+        files[StateFile::Assignment.path().as_str()],
         b"{\"controllerEpoch\":"
     );
     let copies = files
@@ -283,7 +292,7 @@ fn a_damaged_assignment_stops_the_start_and_is_copied() {
 }
 
 #[test]
-fn a_damaged_registration_does_not_stop_a_start() {
+fn corrupt_registration_does_not_fail_startup() {
     let world = World::new(15);
     let site = Site::new(&world);
     let node = site.start(0);
@@ -291,16 +300,16 @@ fn a_damaged_registration_does_not_stop_a_start() {
         .run(async move { node.stop().await })
         .unwrap()
         .unwrap();
-    site.put(&Place::Broker(BrokerId(0)).path(), b"\0\0\0\0");
+    site.put(&StateFile::Broker(BrokerId(0)).path(), b"\0\0\0\0");
     let node = site.start(1);
     assert_eq!(node.instance(), 2);
-    assert_eq!(node.damage().len(), 1);
+    assert_eq!(node.corrupt_files().len(), 1);
     assert_eq!(registration(&site).instance, 2);
 }
 
 /// The host caches listings and failed lookups for a minute, as NFS clients may.
 #[test]
-fn a_host_with_stale_listings_sees_what_others_did() {
+fn host_with_stale_listings_sees_changes_of_other_hosts() {
     use store_adapter::volume::memory::Staleness;
     let world = World::new(16);
     let site = Site::new(&world);
@@ -339,7 +348,7 @@ fn a_host_with_stale_listings_sees_what_others_did() {
             let name = format!("t{seed}-{round}");
             create(&world, &node, &name).unwrap();
             names.push(name);
-            assert!(node.damage().is_empty());
+            assert!(node.corrupt_files().is_empty());
             world
                 .run(async move { node.stop().await })
                 .unwrap()

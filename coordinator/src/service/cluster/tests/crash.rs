@@ -7,12 +7,12 @@ use uuid::Uuid;
 
 use super::super::{ClusterNode, Levels, PartitionFile, TopicError};
 use super::new_topic;
-use super::world::{Group, How, Interrupt, Site, World};
+use super::world::{Interrupt, InterruptMode, ProcessId, Site, World};
 use crate::volume::format::{Extra, Manifest};
 
 /// The results that the broker acknowledged before the crash.
 #[derive(Debug, Clone, Default)]
-struct Told {
+struct Acknowledged {
     cluster_id: Option<String>,
     instance: u64,
     controller_epoch: u64,
@@ -22,15 +22,15 @@ struct Told {
     /// Topic IDs that must be deleted.
     deleted: BTreeSet<Uuid>,
     /// Topics with a change whose outcome is unknown.
-    open: BTreeSet<String>,
+    in_doubt: BTreeSet<String>,
     ids: BTreeSet<Uuid>,
     manifest: Option<(LogId, i64)>,
     /// The last acknowledged feature epoch, which equals the feature level.
     features: i64,
 }
 
-impl Told {
-    fn view(&mut self, node: &ClusterNode) {
+impl Acknowledged {
+    fn record_view(&mut self, node: &ClusterNode) {
         let view = node.view();
         self.cluster_id = Some(view.cluster_id.to_string());
         self.instance = node.instance();
@@ -41,33 +41,33 @@ impl Told {
 
 /// Creates, deletes and recreates topics, finalizes features, writes a manifest and stops. Returns
 /// `None` if the broker hangs.
-fn live(world: &World, node: &ClusterNode, told: &mut Told) -> Option<()> {
+fn run_workload(world: &World, node: &ClusterNode, acked: &mut Acknowledged) -> Option<()> {
     for name in ["a", "b", "a"] {
-        if let Some(id) = told.created.remove(name) {
-            told.open.insert(name.to_owned());
+        if let Some(id) = acked.created.remove(name) {
+            acked.in_doubt.insert(name.to_owned());
             let node = node.clone();
             let deleted = world.run(async move { node.delete_topic(id).await })?;
             deleted.unwrap();
-            told.open.remove(name);
-            told.deleted.insert(id);
+            acked.in_doubt.remove(name);
+            acked.deleted.insert(id);
         }
-        told.open.insert(name.to_owned());
-        let (asker, new) = (node.clone(), new_topic(name, 2));
-        let topic = world.run(async move { asker.create_topic(new).await })?;
+        acked.in_doubt.insert(name.to_owned());
+        let (caller, new) = (node.clone(), new_topic(name, 2));
+        let topic = world.run(async move { caller.create_topic(new).await })?;
         let topic = topic.unwrap();
-        told.open.remove(name);
-        assert!(told.ids.insert(topic.id));
-        told.created.insert(name.to_owned(), topic.id);
-        told.view(node);
+        acked.in_doubt.remove(name);
+        assert!(acked.ids.insert(topic.id));
+        acked.created.insert(name.to_owned(), topic.id);
+        acked.record_view(node);
     }
     for level in [1, 2] {
-        let (asker, levels) = (node.clone(), Levels::from([("f".to_owned(), level)]));
-        let finalized = world.run(async move { asker.finalize(levels).await })?;
+        let (caller, levels) = (node.clone(), Levels::from([("f".to_owned(), level)]));
+        let finalized = world.run(async move { caller.finalize(levels).await })?;
         finalized.unwrap();
-        told.features = level.into();
+        acked.features = level.into();
     }
     let log = LogId {
-        topic: told.created["b"],
+        topic: acked.created["b"],
         partition: 1,
     };
     for high_watermark in [5, 7] {
@@ -78,44 +78,49 @@ fn live(world: &World, node: &ClusterNode, told: &mut Told) -> Option<()> {
             topic_id: None,
             extra: Extra::new(),
         });
-        let asker = node.clone();
-        let wrote = world.run(async move { asker.write_partition(log, manifest).await })?;
+        let caller = node.clone();
+        let wrote = world.run(async move { caller.write_partition(log, manifest).await })?;
         wrote.unwrap();
-        told.manifest = Some((log, high_watermark));
+        acked.manifest = Some((log, high_watermark));
     }
-    let asker = node.clone();
-    world.run(async move { asker.stop().await })?.unwrap();
+    let caller = node.clone();
+    world.run(async move { caller.stop().await })?.unwrap();
     Some(())
 }
 
 /// Restarts the broker and checks that nothing acknowledged was lost.
-fn check(site: &Site, told: &Told, group: Group, context: &str) -> ClusterNode {
-    let node = site.start(group);
+fn check(site: &Site, acked: &Acknowledged, process: ProcessId, context: &str) -> ClusterNode {
+    let node = site.start(process);
     let view = node.view();
-    assert!(node.damage().is_empty(), "{context}: {:?}", node.damage());
-    if let Some(cluster_id) = &told.cluster_id {
+    assert!(
+        node.corrupt_files().is_empty(),
+        "{context}: {:?}",
+        node.corrupt_files()
+    );
+    if let Some(cluster_id) = &acked.cluster_id {
         assert_eq!(&*view.cluster_id, cluster_id, "{context}");
     }
-    assert!(node.instance() > told.instance, "{context}");
+    assert!(node.instance() > acked.instance, "{context}");
     let (features, level) = (&view.features, view.features.levels.get("f"));
     assert_eq!(level.map_or(0, |level| i64::from(*level)), features.epoch);
-    assert!(features.epoch >= told.features, "{context}");
+    assert!(features.epoch >= acked.features, "{context}");
     let assignment = &view.assignment;
     assert!(
-        assignment.controller_epoch > told.controller_epoch,
+        assignment.controller_epoch > acked.controller_epoch,
         "{context}"
     );
-    assert!(assignment.version > told.version, "{context}");
-    for (name, id) in &told.created {
+    assert!(assignment.version > acked.version, "{context}");
+    for (name, id) in &acked.created {
         let topic = view.topics.get(name).expect(context);
         assert_eq!(topic.id, *id, "{context}");
     }
-    for id in &told.deleted {
+    for id in &acked.deleted {
         assert!(view.topics.by_id(*id).is_none(), "{context}");
         assert!(view.topics.is_deleted(*id), "{context}");
     }
     for topic in view.topics.iter() {
-        let known = told.created.contains_key(&*topic.name) || told.open.contains(&*topic.name);
+        let known =
+            acked.created.contains_key(&*topic.name) || acked.in_doubt.contains(&*topic.name);
         assert!(known, "{context}: {} came from nowhere", topic.name);
         assert_eq!(topic.partitions(), 2, "{context}");
         assert_eq!(topic.configs["retention.ms"], "1000", "{context}");
@@ -124,11 +129,11 @@ fn check(site: &Site, told: &Told, group: Group, context: &str) -> ClusterNode {
             assert_eq!(leader.broker, node.broker(), "{context}");
         }
     }
-    if let Some((log, high_watermark)) = told.manifest {
-        let asker = node.clone();
+    if let Some((log, high_watermark)) = acked.manifest {
+        let caller = node.clone();
         let content = site
             .world
-            .run(async move { asker.read_partition(log).await });
+            .run(async move { caller.read_partition(log).await });
         let manifest = content.unwrap().unwrap().manifest.expect(context);
         assert!(manifest.high_watermark >= high_watermark, "{context}");
     }
@@ -136,12 +141,12 @@ fn check(site: &Site, told: &Told, group: Group, context: &str) -> ClusterNode {
 }
 
 /// After the restart, every topic exists or can be created, and no topic ID is reused.
-fn go_on(world: &World, node: &ClusterNode, told: &Told, context: &str) {
+fn check_can_create_topics(world: &World, node: &ClusterNode, acked: &Acknowledged, context: &str) {
     for name in ["a", "b", "c"] {
-        let (asker, new) = (node.clone(), new_topic(name, 2));
-        let outcome = world.run(async move { asker.create_topic(new).await });
+        let (caller, new) = (node.clone(), new_topic(name, 2));
+        let outcome = world.run(async move { caller.create_topic(new).await });
         match outcome.unwrap() {
-            Ok(topic) => assert!(!told.ids.contains(&topic.id), "{context}"),
+            Ok(topic) => assert!(!acked.ids.contains(&topic.id), "{context}"),
             Err(TopicError::AlreadyExists { .. }) => {
                 assert!(node.view().topics.get(name).is_some(), "{context}");
             }
@@ -155,14 +160,14 @@ fn crash_at(at: u64, cut: Option<u64>) -> bool {
     let context = format!("step {at}, power cut {cut:?}");
     let world = World::new(at);
     let mut site = Site::new(&world);
-    let mut told = Told::default();
-    let hook = Interrupt::new(at, How::Stop);
+    let mut acked = Acknowledged::default();
+    let hook = Interrupt::new(at, InterruptMode::Stop);
     let ended = match site.try_start(0, hook.clone()) {
         None => None,
         Some(node) => {
             let node = node.unwrap();
-            told.view(&node);
-            live(&world, &node, &mut told)
+            acked.record_view(&node);
+            run_workload(&world, &node, &mut acked)
         }
     };
     world.kill(0);
@@ -170,16 +175,16 @@ fn crash_at(at: u64, cut: Option<u64>) -> bool {
         site.volume.power_cut(seed);
     }
     site.host.pid = 2;
-    let node = check(&site, &told, 1, &context);
-    told.view(&node);
+    let node = check(&site, &acked, 1, &context);
+    acked.record_view(&node);
     // A second crash right after startup must lose nothing either.
     world.kill(1);
     if let Some(seed) = cut {
         site.volume.power_cut(seed ^ 0xff);
     }
     site.host.pid = 3;
-    let node = check(&site, &told, 2, &context);
-    go_on(&world, &node, &told, &context);
+    let node = check(&site, &acked, 2, &context);
+    check_can_create_topics(&world, &node, &acked, &context);
     ended.is_none()
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use serde_json::Value;
-use store_adapter::volume::sum::with_sum;
+use store_adapter::volume::sum::with_checksum;
 
 use super::super::tests::create;
 use super::world::{Site, World};
@@ -50,9 +50,9 @@ fn check<T: Format + Debug>(name: &str, sample: &str) {
 
 /// Checks that every bit flip and truncation of the stored file is rejected or decodes to the same
 /// value. Returns the number of cases.
-fn harm<T: Format + Debug + PartialEq>(sample: &str) -> usize {
+fn check_corruption<T: Format + Debug + PartialEq>(sample: &str) -> usize {
     let value: T = decode(sample.as_bytes()).unwrap();
-    let written = with_sum(sample.as_bytes());
+    let written = with_checksum(sample.as_bytes());
     assert_eq!(decode::<T>(&written).as_ref(), Ok(&value));
     let same = |bytes: &[u8]| decode::<T>(bytes).is_ok_and(|found| found == value);
     for bit in 0..written.len() * 8 {
@@ -65,38 +65,41 @@ fn harm<T: Format + Debug + PartialEq>(sample: &str) -> usize {
         );
     }
     for len in 0..written.len() {
-        let cut = &written[..len];
-        assert_eq!(same(cut), len >= sample.len(), "{len} bytes");
-        assert!(same(cut) || decode::<T>(cut).is_err(), "{len} bytes");
+        let truncated = &written[..len];
+        assert_eq!(same(truncated), len >= sample.len(), "{len} bytes");
+        assert!(
+            same(truncated) || decode::<T>(truncated).is_err(),
+            "{len} bytes"
+        );
     }
     written.len() * 9
 }
 
 /// Corrupts a sample and returns the number of cases.
-type Harm = fn(&str) -> usize;
+type CorruptionCheck = fn(&str) -> usize;
 
 #[test]
-fn every_flipped_bit_and_every_cut_is_refused_or_changes_nothing() {
+fn bit_flips_and_truncations_are_rejected_or_harmless() {
     let samples = samples();
-    let kinds: [(&str, Harm); 15] = [
-        ("cluster", harm::<ClusterFile>),
-        ("assignment", harm::<AssignmentFile>),
-        ("producer-ids", harm::<IdBlockFile>),
-        ("group-offsets", harm::<GroupOffsetsFile>),
-        ("group-deleted", harm::<GroupOffsetsFile>),
-        ("txn-slot", harm::<TxnSlotFile>),
-        ("fences", harm::<FencesFile>),
-        ("marker-queue", harm::<MarkerQueueFile>),
-        ("topic-id", harm::<TopicIdFile>),
-        ("topic-id-deleted", harm::<TopicIdFile>),
-        ("topic-config", harm::<TopicConfigFile>),
-        ("topic-tombstone", harm::<TopicTombstone>),
-        ("manifest", harm::<Manifest>),
-        ("producer-state", harm::<ProducerSnapshot>),
-        ("txn-index", harm::<TxnIndexSnapshot>),
+    let kinds: [(&str, CorruptionCheck); 15] = [
+        ("cluster", check_corruption::<ClusterFile>),
+        ("assignment", check_corruption::<AssignmentFile>),
+        ("producer-ids", check_corruption::<IdBlockFile>),
+        ("group-offsets", check_corruption::<GroupOffsetsFile>),
+        ("group-deleted", check_corruption::<GroupOffsetsFile>),
+        ("txn-slot", check_corruption::<TxnSlotFile>),
+        ("fences", check_corruption::<FencesFile>),
+        ("marker-queue", check_corruption::<MarkerQueueFile>),
+        ("topic-id", check_corruption::<TopicIdFile>),
+        ("topic-id-deleted", check_corruption::<TopicIdFile>),
+        ("topic-config", check_corruption::<TopicConfigFile>),
+        ("topic-tombstone", check_corruption::<TopicTombstone>),
+        ("manifest", check_corruption::<Manifest>),
+        ("producer-state", check_corruption::<ProducerSnapshot>),
+        ("txn-index", check_corruption::<TxnIndexSnapshot>),
     ];
-    let harms = kinds.map(|(name, harm)| harm(samples[name].0));
-    println!("{} flips and cuts", harms.iter().sum::<usize>());
+    let counts = kinds.map(|(name, corrupt)| corrupt(samples[name].0));
+    println!("{} flips and cuts", counts.iter().sum::<usize>());
 }
 
 fn check_line(name: &str, sample: &str) {
@@ -109,7 +112,7 @@ fn check_line(name: &str, sample: &str) {
 type Check = fn(&str, &str);
 
 #[test]
-fn every_sample_is_what_the_code_writes() {
+fn every_sample_matches_the_encoder_output() {
     let mut samples = samples();
     let checks: [(&str, Check); 18] = [
         ("cluster", check::<ClusterFile>),
@@ -145,7 +148,7 @@ fn every_sample_is_what_the_code_writes() {
 }
 
 #[test]
-fn a_real_life_writes_the_files_of_the_document() {
+fn running_broker_writes_the_documented_files() {
     let world = World::new(1);
     let site = Site::new(&world);
     let node = site.start(0);
@@ -154,7 +157,7 @@ fn a_real_life_writes_the_files_of_the_document() {
     let (current, _) = samples()["current"];
     assert_eq!(
         files["__cluster/owners/controller/current.json"],
-        with_sum(current.as_bytes())
+        with_checksum(current.as_bytes())
     );
     for path in [
         "__cluster/cluster.json",

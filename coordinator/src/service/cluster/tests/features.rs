@@ -16,8 +16,8 @@ fn levels_are_durable_and_visible() {
     let node = site.start(0);
     assert_eq!(*node.view().features, FinalizedFeatures::default());
     for (wanted, epoch) in [(2, 1), (2, 1), (0, 2), (1, 3)] {
-        let asker = node.clone();
-        let done = world.run(async move { asker.finalize(level(wanted)).await });
+        let caller = node.clone();
+        let done = world.run(async move { caller.finalize(level(wanted)).await });
         assert_eq!(done, Some(Ok(())));
         let levels = level(wanted);
         let seen = FinalizedFeatures { levels, epoch };
@@ -35,10 +35,10 @@ fn a_stopped_node_finalizes_nothing() {
     let world = World::new(42);
     let site = Site::new(&world);
     let node = site.start(0);
-    let asker = node.clone();
-    let stopped = world.run(async move { asker.stop().await });
+    let caller = node.clone();
+    let stopped = world.run(async move { caller.stop().await });
     assert_eq!(stopped, Some(Ok(())));
-    let asker = node.clone();
-    let refused = world.run(async move { asker.finalize(level(1)).await });
-    assert_eq!(refused, Some(Err(NodeError::Stopped)));
+    let caller = node.clone();
+    let rejected = world.run(async move { caller.finalize(level(1)).await });
+    assert_eq!(rejected, Some(Err(NodeError::Stopped)));
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use store_adapter::ids::{BrokerId, ProducerEpoch, ProducerId};
 use store_adapter::local::MemoryIdentity;
 
-use super::world::{Group, How, Interrupt, Site, World, config, host};
+use super::world::{Interrupt, InterruptMode, ProcessId, Site, World, config, host};
 use crate::machine::txn::Fence;
 use crate::service::fences::{FenceFileError, Fences};
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -19,11 +19,11 @@ fn fence(pid: i64, epoch: i16) -> Fence {
     }
 }
 
-fn start(site: &Site, process: Group) -> Fences {
+fn start(site: &Site, process: ProcessId) -> Fences {
     try_start(site, process, Interrupt::none()).unwrap()
 }
 
-fn try_start(site: &Site, process: Group, hook: Arc<Interrupt>) -> Option<Fences> {
+fn try_start(site: &Site, process: ProcessId, hook: Arc<Interrupt>) -> Option<Fences> {
     let node = site.try_start(process, hook)?.ok()?;
     let env = site.world.env(process);
     Some(Fences::start(&env, node.fence_files(), DAY_MS))
@@ -40,7 +40,7 @@ fn poll(site: &Site, fences: &Fences) -> Result<(), FenceFileError> {
     site.world.run(async move { fences.load().await }).unwrap()
 }
 
-fn other(site: &Site, broker: i32, process: Group) -> Site {
+fn other(site: &Site, broker: i32, process: ProcessId) -> Site {
     let mut other = site.clone();
     other.host = host("b", process);
     other.identity = Arc::<MemoryIdentity>::default();
@@ -49,7 +49,7 @@ fn other(site: &Site, broker: i32, process: Group) -> Site {
 }
 
 #[test]
-fn a_broker_knows_the_fences_of_every_other() {
+fn broker_loads_the_fences_of_other_brokers() {
     let site = Site::new(&World::new(1));
     let zero = start(&site, 1);
     poll(&site, &zero).unwrap();
@@ -63,17 +63,17 @@ fn a_broker_knows_the_fences_of_every_other() {
     poll(&site, &zero).unwrap();
     assert_eq!(zero.table().list(), [fence(7, 5), fence(9, 1)]);
     // Each broker writes only its own file.
-    let own = Place::ProducerFences(BrokerId(0)).path().to_string();
+    let own = StateFile::ProducerFences(BrokerId(0)).path().to_string();
     let own = String::from_utf8(site.files()[&own].clone()).unwrap();
     assert!(own.contains(r#""7":3"#) && !own.contains(r#""9""#), "{own}");
 }
 
 #[test]
-fn damage_of_another_brokers_file_is_reported_and_changes_nothing() {
+fn corrupt_file_of_another_broker_is_reported_and_ignored() {
     let site = Site::new(&World::new(2));
     let zero = site.start(1);
     let fences = Fences::start(&site.world.env(1), zero.fence_files(), DAY_MS);
-    let path = Place::ProducerFences(BrokerId(4)).path();
+    let path = StateFile::ProducerFences(BrokerId(4)).path();
     site.put(&path, br#"{"7":3}"#);
     poll(&site, &fences).unwrap();
     assert_eq!(fences.table().list(), [fence(7, 3)]);
@@ -82,28 +82,28 @@ fn damage_of_another_brokers_file_is_reported_and_changes_nothing() {
         poll(&site, &fences).unwrap();
     }
     assert_eq!(fences.table().list(), [fence(7, 3)]);
-    let damage = zero.damage();
-    assert_eq!(damage.len(), 1);
-    assert_eq!(damage[0].path, path.to_string());
-    assert!(damage[0].copy.is_some());
+    let corruption = zero.corrupt_files();
+    assert_eq!(corruption.len(), 1);
+    assert_eq!(corruption[0].path, path.to_string());
+    assert!(corruption[0].copy.is_some());
     site.put(&path, br#"{"7":4}"#);
     poll(&site, &fences).unwrap();
     assert_eq!(fences.table().list(), [fence(7, 4)]);
 }
 
 #[test]
-fn a_damaged_own_file_publishes_nothing_and_is_not_overwritten() {
+fn corrupt_own_file_blocks_publishing_and_is_not_overwritten() {
     let site = Site::new(&World::new(3));
     let first = start(&site, 1);
     publish(&site, &first, fence(7, 3)).unwrap().unwrap();
     site.world.kill(1);
-    let path = Place::ProducerFences(BrokerId(0)).path();
+    let path = StateFile::ProducerFences(BrokerId(0)).path();
     site.put(&path, b"{");
     let second = start(&site, 2);
-    let refused = publish(&site, &second, fence(8, 1)).unwrap();
+    let rejected = publish(&site, &second, fence(8, 1)).unwrap();
     assert!(
-        matches!(refused, Err(FenceFileError::Damaged(_))),
-        "{refused:?}"
+        matches!(rejected, Err(FenceFileError::Damaged(_))),
+        "{rejected:?}"
     );
     assert!(poll(&site, &second).is_err());
     assert_eq!(site.files()[&path.to_string()], b"{");
@@ -116,19 +116,19 @@ fn a_damaged_own_file_publishes_nothing_and_is_not_overwritten() {
 }
 
 #[test]
-fn a_published_fence_outlives_a_crash_at_any_step() {
+fn published_fence_survives_a_crash_at_any_step() {
     let counted = Interrupt::none();
     let started = try_start(&Site::new(&World::new(0)), 1, counted.clone());
     drop(started.unwrap());
     let mut crashes = 0;
     for at in counted.steps().. {
         let site = Site::new(&World::new(at));
-        let hook = Interrupt::new(at, How::Stop);
+        let hook = Interrupt::new(at, InterruptMode::Stop);
         let fences = try_start(&site, 1, hook.clone()).unwrap();
-        let mut told = Vec::new();
+        let mut acked = Vec::new();
         for epoch in 1..=3 {
             match publish(&site, &fences, fence(7, epoch)) {
-                Some(Ok(())) => told.push(epoch),
+                Some(Ok(())) => acked.push(epoch),
                 Some(Err(error)) => panic!("step {at}: {error}"),
                 None => break,
             }
@@ -139,13 +139,13 @@ fn a_published_fence_outlives_a_crash_at_any_step() {
         let again = start(&site, 2);
         poll(&site, &again).unwrap();
         let found = again.table().list();
-        let is = found.first().map_or(0, |fence| fence.epoch.0);
-        let last = told.last().copied().unwrap_or(0);
+        let recovered = found.first().map_or(0, |fence| fence.epoch.0);
+        let last = acked.last().copied().unwrap_or(0);
         assert!(
-            is == last || is == last + 1,
-            "step {at}: {found:?}, told {told:?}"
+            recovered == last || recovered == last + 1,
+            "step {at}: {found:?}, told {acked:?}"
         );
-        if told.len() == 3 {
+        if acked.len() == 3 {
             assert!(crashes > 10, "only {crashes} crashes");
             return;
         }

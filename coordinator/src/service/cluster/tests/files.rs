@@ -1,15 +1,15 @@
 use store_adapter::ids::{BrokerId, LogId, OwnerEpoch, ShardId};
 use store_adapter::volume::memory::{StepFault, StepOutcome};
-use store_adapter::volume::owned::{Area, OwnedFiles, PresentOwner};
+use store_adapter::volume::owned::{Area, CurrentOwner, OwnedFiles};
 
 use super::super::{ClusterNode, NodeError, PartitionContent, PartitionFile, StartError};
-use super::world::{How, Interrupt, Site, World};
+use super::world::{Interrupt, InterruptMode, Site, World};
 use super::{create, delete};
 use crate::service::producer_ids::BlockFile;
 use crate::volume::format::{
     AssignmentFile, Extra, Manifest, ProducerSnapshot, SNAPSHOT_VERSION, TxnIndexSnapshot, decode,
 };
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 fn manifest(epoch: u32, high_watermark: i64) -> PartitionFile {
     PartitionFile::Manifest(Manifest {
@@ -65,7 +65,7 @@ fn read(world: &World, node: &ClusterNode, log: LogId) -> PartitionContent {
 }
 
 #[test]
-fn partition_files_come_back() {
+fn partition_files_survive_a_restart() {
     let world = World::new(1);
     let site = Site::new(&world);
     let node = site.start(0);
@@ -131,7 +131,7 @@ fn a_recreated_topic_does_not_see_the_files_of_the_old_one() {
 }
 
 #[test]
-fn a_damaged_snapshot_counts_as_none_and_is_copied() {
+fn corrupt_snapshot_is_ignored_and_quarantined() {
     let world = World::new(3);
     let site = Site::new(&world);
     let node = site.start(0);
@@ -148,13 +148,13 @@ fn a_damaged_snapshot_counts_as_none_and_is_copied() {
     )
     .unwrap();
     write(&world, &node, log, PartitionFile::TxnIndex(index(10))).unwrap();
-    site.put(&Place::ProducerState("t".into(), 0).path(), b"not json");
+    site.put(&StateFile::ProducerState("t".into(), 0).path(), b"not json");
     // Other writers use an empty file for "no snapshot", so it is not corrupt.
-    site.put(&Place::TxnIndex("t".into(), 0).path(), b"");
+    site.put(&StateFile::TxnIndex("t".into(), 0).path(), b"");
     assert_eq!(read(&world, &node, log), PartitionContent::default());
-    let damage = node.damage();
-    assert_eq!(damage.len(), 1, "{damage:?}");
-    let copy = damage[0].copy.as_deref().unwrap();
+    let corruption = node.corrupt_files();
+    assert_eq!(corruption.len(), 1, "{corruption:?}");
+    let copy = corruption[0].copy.as_deref().unwrap();
     assert_eq!(site.files()[copy], b"not json");
     // The snapshot can be rebuilt from the log, so it is safe to overwrite.
     write(
@@ -172,7 +172,7 @@ fn a_damaged_snapshot_counts_as_none_and_is_copied() {
 /// reached.
 fn fail_at(at: u64, outcome: StepOutcome) -> bool {
     let steps = Interrupt::none();
-    let begun = |hook| {
+    let setup = |hook| {
         let site = Site::new(&World::new(8));
         let node = site.try_start(0, hook).unwrap().unwrap();
         let topic = create(&site.world, &node, "t").unwrap();
@@ -184,12 +184,12 @@ fn fail_at(at: u64, outcome: StepOutcome) -> bool {
         write(&site.world, &node, log, first).unwrap();
         (site, node, log)
     };
-    begun(steps.clone());
-    let hook = Interrupt::new(steps.steps() + at, How::Once(outcome));
-    let (site, node, log) = begun(hook.clone());
+    setup(steps.clone());
+    let hook = Interrupt::new(steps.steps() + at, InterruptMode::Once(outcome));
+    let (site, node, log) = setup(hook.clone());
     let second = PartitionFile::ProducerState(snapshot(11));
     let wrote = write(&site.world, &node, log, second);
-    let came = hook.steps() > steps.steps() + at;
+    let reached = hook.steps() > steps.steps() + at;
     // A transient failure must not affect the next write.
     let third = PartitionFile::TxnIndex(index(12));
     let again = write(&site.world, &node, log, third);
@@ -207,12 +207,12 @@ fn fail_at(at: u64, outcome: StepOutcome) -> bool {
         allowed.contains(&end.unwrap()),
         "{at} {outcome:?}: {wrote:?}, {end:?}"
     );
-    assert_eq!(node.damage(), [], "{at} {outcome:?}");
-    came
+    assert_eq!(node.corrupt_files(), [], "{at} {outcome:?}");
+    reached
 }
 
 #[test]
-fn a_snapshot_whose_write_fails_at_any_step_is_the_old_or_the_new_one() {
+fn failed_snapshot_write_leaves_the_old_or_the_new_snapshot() {
     let faults = [
         StepFault::Io,
         StepFault::NoSpace,
@@ -230,7 +230,7 @@ fn a_snapshot_whose_write_fails_at_any_step_is_the_old_or_the_new_one() {
 }
 
 #[test]
-fn partition_files_use_the_claim_that_the_store_has_made() {
+fn partition_files_share_the_shard_claim_of_the_store() {
     let world = World::new(4);
     let site = Site::new(&world);
     let node = site.start(0);
@@ -243,7 +243,7 @@ fn partition_files_use_the_claim_that_the_store_has_made() {
     let volume = std::sync::Arc::new(site.volume.clone());
     let owned = OwnedFiles::new(volume, world.env(0).random);
     let area = Area::Shard(ShardId(0));
-    let owner = |epoch: OwnerEpoch| PresentOwner {
+    let owner = |epoch: OwnerEpoch| CurrentOwner {
         epoch,
         broker: BrokerId(0),
         instance: epoch.instance,
@@ -295,14 +295,14 @@ fn producer_id_blocks_are_durable_and_only_grow() {
     assert_eq!(read(&node.block_file()), Ok(2000));
     // The previous process is fenced.
     assert!(reserve(&file, 3000).is_err());
-    site.put(&Place::ProducerIds(BrokerId(0)).path(), b"");
+    site.put(&StateFile::ProducerIds(BrokerId(0)).path(), b"");
     let file = node.block_file();
     assert!(read(&file).is_err() && reserve(&file, 3000).is_err());
-    assert_eq!(node.damage().len(), 1);
+    assert_eq!(node.corrupt_files().len(), 1);
 }
 
 #[test]
-fn fields_of_later_versions_survive() {
+fn unknown_fields_survive_a_rewrite() {
     let world = World::new(6);
     let site = Site::new(&world);
     let node = site.start(0);
@@ -310,7 +310,7 @@ fn fields_of_later_versions_survive() {
         .run(async move { node.stop().await })
         .unwrap()
         .unwrap();
-    let path = Place::Assignment.path();
+    let path = StateFile::Assignment.path();
     let text = String::from_utf8(site.files()[path.as_str()].clone()).unwrap();
     // Drop the trailing checksum, which covers the old content.
     let text = text.trim_end();
@@ -323,9 +323,9 @@ fn fields_of_later_versions_survive() {
 }
 
 #[test]
-fn a_file_that_is_too_large_is_refused_without_reading_it() {
+fn oversized_file_is_rejected_without_being_read() {
     let site = Site::new(&World::new(7));
-    site.put(&Place::Cluster.path(), vec![b' '; (1 << 20) + 1].leak());
-    let refusal = site.refused(0);
-    assert!(matches!(refusal, StartError::Volume(_)), "{refusal}");
+    site.put(&StateFile::Cluster.path(), vec![b' '; (1 << 20) + 1].leak());
+    let rejection = site.start_error(0);
+    assert!(matches!(rejection, StartError::Volume(_)), "{rejection}");
 }

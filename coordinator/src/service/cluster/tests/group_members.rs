@@ -10,13 +10,13 @@ use bytes::Bytes;
 use store_adapter::volume::memory::{StepFault, StepOutcome};
 use tokio::sync::oneshot;
 
-use super::groups::{Running, file, site};
-use super::world::{How, Interrupt, Site, host};
+use super::groups::{GroupBroker, file, site};
+use super::world::{Interrupt, InterruptMode, Site, host};
 use crate::machine::group::GroupError;
 use crate::machine::group::classic::{Caller, Join, Joined, Leaving, Protocol, Sync, SyncReply};
 use crate::service::groups::{GroupConfig, Reply};
 
-type Answer = oneshot::Receiver<SyncReply>;
+type SyncReceiver = oneshot::Receiver<SyncReply>;
 
 pub(super) fn caller(joined: &Joined) -> Caller<'_> {
     Caller {
@@ -44,7 +44,7 @@ pub(super) fn new_member() -> Join {
     }
 }
 
-impl Running {
+impl GroupBroker {
     /// Joins and syncs as the only member, which makes the group stable.
     pub(super) fn join_alone(&self, group: &str) -> Joined {
         self.join_as(group, new_member())
@@ -68,7 +68,7 @@ impl Running {
     }
 
     /// Sends SyncGroup. A leader assigns only to itself.
-    fn sync(&self, group: &str, joined: &Joined) -> Answer {
+    fn sync(&self, group: &str, joined: &Joined) -> SyncReceiver {
         let leads = joined.leader == joined.member_id;
         let own = (joined.member_id.0.clone(), Bytes::from_static(b"a"));
         let sync = Sync {
@@ -80,8 +80,8 @@ impl Running {
         };
         match self.groups.sync(group, sync) {
             Reply::Now(reply) => {
-                let (told, wait) = oneshot::channel();
-                told.send(reply).unwrap();
+                let (sender, wait) = oneshot::channel();
+                sender.send(reply).unwrap();
                 wait
             }
             Reply::Later(wait) => wait,
@@ -104,8 +104,8 @@ impl Running {
         joined: &Joined,
         offset: i64,
     ) -> Result<(), GroupError> {
-        let who = (caller(joined), joined.generation);
-        let pending = self.prepare_as(group, who, ("a", 0, offset))?;
+        let identity = (caller(joined), joined.generation);
+        let pending = self.prepare_as(group, identity, ("a", 0, offset))?;
         self.world.run(pending.durable()).unwrap()
     }
 
@@ -116,26 +116,26 @@ impl Running {
 }
 
 #[test]
-fn a_member_continues_after_a_crash_until_its_session_ends() {
+fn member_survives_a_crash_until_its_session_expires() {
     let site = site(20);
-    let first = Running::start(&site, 1);
+    let first = GroupBroker::start(&site, 1);
     let joined = first.join_alone("g");
-    site.world.pass(Duration::from_secs(1));
+    site.world.advance(Duration::from_secs(1));
     let written = file(&site, "g").unwrap();
     assert_eq!(written.protocol_type.as_deref(), Some("consumer"));
     assert_eq!(written.offsets, Some(BTreeMap::new()));
     let described = first.groups.describe("g").unwrap();
     site.world.kill(1);
     site.volume.power_cut(20);
-    let second = Running::start(&site, 2);
+    let second = GroupBroker::start(&site, 2);
     assert_eq!(second.fetch("g"), BTreeMap::new());
     assert_eq!(second.groups.describe("g"), Ok(described));
     assert_eq!(second.commit_as("g", &joined, 5), Ok(()));
     assert_eq!(second.groups.heartbeat("g", caller(&joined), 1), Ok(()));
-    site.world.pass(Duration::from_secs(61));
+    site.world.advance(Duration::from_secs(61));
     assert_eq!(second.state("g"), Some("Empty"));
     site.world.kill(2);
-    let second = Running::start(&site, 3);
+    let second = GroupBroker::start(&site, 3);
     assert_eq!(second.fetch("g"), [(0, 5)].into());
     assert_eq!(second.join_alone("g").generation, 3);
     // A group that never existed gets a different error.
@@ -146,16 +146,16 @@ fn a_member_continues_after_a_crash_until_its_session_ends() {
 #[test]
 fn only_a_replaced_static_member_is_fenced_after_a_crash() {
     let site = site(40);
-    let first = Running::start(&site, 1);
-    let fixed = || Join {
+    let first = GroupBroker::start(&site, 1);
+    let static_member = || Join {
         instance_id: Some("i".into()),
         ..new_member()
     };
-    let replaced = first.join_as("g", fixed());
-    let stored = first.join_as("g", fixed());
-    let never_stored = first.join("g", fixed());
+    let replaced = first.join_as("g", static_member());
+    let stored = first.join_as("g", static_member());
+    let never_stored = first.join("g", static_member());
     site.world.kill(1);
-    let second = Running::start(&site, 2);
+    let second = GroupBroker::start(&site, 2);
     assert_eq!(second.fetch("g"), BTreeMap::new());
     let commit = |joined: &Joined| {
         let caller = Caller {
@@ -168,16 +168,16 @@ fn only_a_replaced_static_member_is_fenced_after_a_crash() {
     assert_eq!(commit(&replaced), Err(GroupError::FencedInstanceId));
     assert_eq!(commit(&never_stored), Err(GroupError::UnknownMemberId));
     assert_eq!(commit(&stored), Ok(()));
-    second.join_as("g", fixed());
+    second.join_as("g", static_member());
     assert_eq!(commit(&stored), Err(GroupError::FencedInstanceId));
 }
 
 #[test]
 fn a_group_is_written_once_for_each_generation() {
     let site = site(21);
-    let running = Running::start(&site, 1);
+    let running = GroupBroker::start(&site, 1);
     let writes = || {
-        site.world.pass(Duration::from_secs(1));
+        site.world.advance(Duration::from_secs(1));
         let counters = running.offsets.counters();
         counters.writes.load(std::sync::atomic::Ordering::Relaxed)
     };
@@ -193,62 +193,62 @@ fn a_group_is_written_once_for_each_generation() {
 }
 
 #[test]
-fn a_group_that_lost_its_members_and_has_no_offsets_is_gone() {
+fn empty_group_without_offsets_is_deleted() {
     let site = site(22);
     let mut config = GroupConfig::default();
     config.offsets.retention_check_interval = Duration::from_secs(10);
-    let start = |process| Running::start_with(&site, process, &config);
+    let start = |process| GroupBroker::start_with(&site, process, &config);
     let running = start(1);
     let joined = running.join_alone("g");
-    site.world.pass(Duration::from_secs(30));
+    site.world.advance(Duration::from_secs(30));
     assert_eq!(running.state("g"), Some("Stable"));
     running.leave("g", &joined);
     assert_eq!(running.state("g"), Some("Empty"));
-    site.world.pass(Duration::from_secs(11));
+    site.world.advance(Duration::from_secs(11));
     assert_eq!(running.state("g"), None);
     assert!(file(&site, "g").is_none());
     // The same holds for a recreated group whose members expire after a crash.
     running.join_alone("g");
-    site.world.pass(Duration::from_secs(1));
+    site.world.advance(Duration::from_secs(1));
     assert!(!file(&site, "g").unwrap().deleted);
     site.world.kill(1);
     let running = start(2);
-    site.world.pass(Duration::from_secs(30));
+    site.world.advance(Duration::from_secs(30));
     assert_eq!(running.state("g"), Some("Stable"));
-    site.world.pass(Duration::from_secs(45));
+    site.world.advance(Duration::from_secs(45));
     assert_eq!(running.state("g"), None);
 }
 
 #[test]
-fn when_a_group_became_empty_outlives_a_restart() {
+fn empty_since_timestamp_survives_a_restart() {
     let site = site(23);
     let mut config = GroupConfig::default();
     config.offsets.retention_ms = 600_000;
     config.offsets.retention_check_interval = Duration::from_secs(10);
-    let start = |process| Running::start_with(&site, process, &config);
+    let start = |process| GroupBroker::start_with(&site, process, &config);
     let running = start(1);
     let joined = running.join_alone("g");
     assert_eq!(running.commit_as("g", &joined, 5), Ok(()));
     running.leave("g", &joined);
     // Retention counts from when the group became empty, not from the commit or the restart.
-    site.world.pass(Duration::from_secs(20));
+    site.world.advance(Duration::from_secs(20));
     site.world.kill(1);
     let running = start(2);
-    site.world.pass(Duration::from_secs(280));
-    site.world.pass(Duration::from_secs(270));
+    site.world.advance(Duration::from_secs(280));
+    site.world.advance(Duration::from_secs(270));
     assert_eq!(running.fetch("g"), [(0, 5)].into());
-    site.world.pass(Duration::from_secs(50));
+    site.world.advance(Duration::from_secs(50));
     assert_eq!(running.fetch("g"), BTreeMap::new());
     assert_eq!(running.state("g"), None);
 }
 
 #[test]
-fn offsets_of_topics_that_no_member_reads_expire_while_the_group_is_stable() {
+fn offsets_of_unsubscribed_topics_expire_in_a_stable_group() {
     let site = site(26);
     let mut config = GroupConfig::default();
     config.offsets.retention_ms = 20_000;
     config.offsets.retention_check_interval = Duration::from_secs(5);
-    let running = Running::start_with(&site, 1, &config);
+    let running = GroupBroker::start_with(&site, 1, &config);
     let reading = |topic: &str| {
         let metadata = [
             b"\0\0\0\0\0\x01\0\x01",
@@ -268,9 +268,9 @@ fn offsets_of_topics_that_no_member_reads_expire_while_the_group_is_stable() {
         let joined = running.join_as(group, reading(topic));
         assert_eq!(running.commit_as(group, &joined, 5), Ok(()));
     }
-    site.world.pass(Duration::from_secs(12));
+    site.world.advance(Duration::from_secs(12));
     assert_eq!(running.fetch("other"), [(0, 5)].into());
-    site.world.pass(Duration::from_secs(20));
+    site.world.advance(Duration::from_secs(20));
     assert_eq!(running.fetch("same"), [(0, 5)].into());
     assert_eq!(running.fetch("other"), BTreeMap::new());
     for group in ["same", "other"] {
@@ -279,9 +279,9 @@ fn offsets_of_topics_that_no_member_reads_expire_while_the_group_is_stable() {
 }
 
 #[test]
-fn a_group_is_gone_also_when_nobody_waits_for_its_deletion() {
+fn group_deletion_completes_after_the_client_disconnects() {
     let site = site(24);
-    let running = Running::start(&site, 1);
+    let running = GroupBroker::start(&site, 1);
     let member = running.join_alone("g");
     assert_eq!(running.commit_as("g", &member, 5), Ok(()));
     running.leave("g", &member);
@@ -294,67 +294,67 @@ fn a_group_is_gone_also_when_nobody_waits_for_its_deletion() {
         polled
     });
     assert_eq!(polled, Some(Poll::Pending));
-    site.world.pass(Duration::from_secs(1));
+    site.world.advance(Duration::from_secs(1));
     assert!(file(&site, "g").is_none());
     assert_eq!(running.groups.describe("g"), Ok(None));
     assert!(running.groups.cell("g").is_none());
 }
 
 /// Starts a broker with a stable group `g`. The broker pauses at step `at`.
-fn held(site: &Site, at: u64) -> (Running, Arc<Interrupt>, Joined) {
-    let hook = Interrupt::new(at, How::Hold);
-    let old = Running::try_start(site, 1, hook.clone()).unwrap();
+fn start_paused_at(site: &Site, at: u64) -> (GroupBroker, Arc<Interrupt>, Joined) {
+    let hook = Interrupt::new(at, InterruptMode::Hold);
+    let old = GroupBroker::try_start(site, 1, hook.clone()).unwrap();
     let joined = old.join_alone("g");
     assert_eq!(old.commit_as("g", &joined, 5), Ok(()));
     (old, hook, joined)
 }
 
 #[test]
-fn who_waits_on_a_group_that_another_process_took_is_sent_away() {
-    let (_, counted, _) = held(&site(25), u64::MAX);
+fn pending_request_is_rejected_after_group_takeover() {
+    let (_, counted, _) = start_paused_at(&site(25), u64::MAX);
     let mut site = site(25);
-    let (old, hook, joined) = held(&site, counted.steps());
-    let Reply::Later(waits) = old.groups.join("g", new_member()) else {
+    let (old, hook, joined) = start_paused_at(&site, counted.steps());
+    let Reply::Later(pending) = old.groups.join("g", new_member()) else {
         panic!("it waits for the first member");
     };
-    let who = (caller(&joined), joined.generation);
-    let commit = old.prepare_as("g", who, ("a", 0, 6)).unwrap();
+    let identity = (caller(&joined), joined.generation);
+    let commit = old.prepare_as("g", identity, ("a", 0, 6)).unwrap();
     // The old broker is paused long enough to be considered dead.
-    site.world.pass(Duration::from_secs(5));
+    site.world.advance(Duration::from_secs(5));
     site.host = host("b", 1);
     site.host.boot_id = "another".into();
-    let new = Running::start(&site, 2);
+    let new = GroupBroker::start(&site, 2);
     assert_eq!(new.fetch("g"), [(0, 5)].into());
     hook.release();
-    let told = site.world.run(commit.durable()).unwrap();
-    assert_eq!(told, Err(GroupError::NotCoordinator));
-    let told = site.world.run(waits).unwrap().unwrap().unwrap_err();
-    assert_eq!(told.error, GroupError::NotCoordinator);
+    let outcome = site.world.run(commit.durable()).unwrap();
+    assert_eq!(outcome, Err(GroupError::NotCoordinator));
+    let outcome = site.world.run(pending).unwrap().unwrap().unwrap_err();
+    assert_eq!(outcome.error, GroupError::NotCoordinator);
     assert!(old.groups.cell("g").is_none());
     assert_eq!(old.groups.list(), Ok(Vec::new()));
-    let beat = old.groups.heartbeat("g", caller(&joined), 1);
-    assert_eq!(beat, Err(GroupError::NotCoordinator));
+    let heartbeat = old.groups.heartbeat("g", caller(&joined), 1);
+    assert_eq!(heartbeat, Err(GroupError::NotCoordinator));
 }
 
 /// Two members of the next generation of `g`, the leader first.
-fn next_generation(running: &Running) -> [Joined; 2] {
-    let waits = [(); 2].map(|()| match running.groups.join("g", new_member()) {
-        Reply::Later(waits) => waits,
+fn next_generation(running: &GroupBroker) -> [Joined; 2] {
+    let pending = [(); 2].map(|()| match running.groups.join("g", new_member()) {
+        Reply::Later(pending) => pending,
         Reply::Now(reply) => panic!("{reply:?}"),
     });
-    let mut joined = waits.map(|waits| running.world.run(waits).unwrap().unwrap().unwrap());
+    let mut joined = pending.map(|pending| running.world.run(pending).unwrap().unwrap().unwrap());
     joined.sort_by_key(|joined| joined.leader != joined.member_id);
     joined
 }
 
 #[test]
-fn the_next_generation_reads_what_was_accepted_of_the_last() {
-    let (_, counted, _) = held(&site(27), u64::MAX);
+fn next_generation_sees_commits_accepted_from_the_previous_one() {
+    let (_, counted, _) = start_paused_at(&site(27), u64::MAX);
     let site = site(27);
-    let (running, hook, joined) = held(&site, counted.steps());
+    let (running, hook, joined) = start_paused_at(&site, counted.steps());
     // The commit is accepted, and is still being written when its member leaves.
-    let who = (caller(&joined), joined.generation);
-    let commit = running.prepare_as("g", who, ("a", 0, 6)).unwrap();
+    let identity = (caller(&joined), joined.generation);
+    let commit = running.prepare_as("g", identity, ("a", 0, 6)).unwrap();
     running.leave("g", &joined);
     let [leader, follower] = next_generation(&running);
     let mut parked = running.sync("g", &follower);
@@ -362,68 +362,68 @@ fn the_next_generation_reads_what_was_accepted_of_the_last() {
     // A retried SyncGroup waits too, although the group is stable.
     let mut again = running.sync("g", &follower);
     assert_eq!(running.state("g"), Some("Stable"));
-    site.world.pass(Duration::from_secs(5));
+    site.world.advance(Duration::from_secs(5));
     let empty = Some(oneshot::error::TryRecvError::Empty);
-    for answer in [&mut parked, &mut leads, &mut again] {
+    for response in [&mut parked, &mut leads, &mut again] {
         assert_eq!(
-            answer.try_recv().err(),
+            response.try_recv().err(),
             empty,
             "older offsets could be read"
         );
     }
     assert_eq!(running.fetch("g"), [(0, 5)].into());
     hook.release();
-    for answer in [parked, leads, again] {
-        assert!(site.world.run(answer).unwrap().unwrap().is_ok());
+    for response in [parked, leads, again] {
+        assert!(site.world.run(response).unwrap().unwrap().is_ok());
         assert_eq!(running.fetch("g"), [(0, 6)].into());
     }
     assert_eq!(site.world.run(commit.durable()), Some(Ok(())));
 }
 
 #[test]
-fn a_new_group_is_known_before_its_members_are_answered() {
+fn new_group_is_durable_before_the_sync_group_response() {
     let start = |hook: &Arc<Interrupt>| {
         let site = site(28);
-        let running = Running::try_start(&site, 1, hook.clone()).unwrap();
+        let running = GroupBroker::try_start(&site, 1, hook.clone()).unwrap();
         (site, running)
     };
     let counted = Interrupt::none();
     drop(start(&counted));
     let at = counted.steps();
     // A crash during the write: no member has received an assignment.
-    let (site, running) = start(&Interrupt::new(at, How::Hold));
+    let (site, running) = start(&Interrupt::new(at, InterruptMode::Hold));
     let joined = running.join("g", new_member());
-    let mut answer = running.sync("g", &joined);
-    site.world.pass(Duration::from_secs(5));
-    assert!(answer.try_recv().is_err());
+    let mut response = running.sync("g", &joined);
+    site.world.advance(Duration::from_secs(5));
+    assert!(response.try_recv().is_err());
     site.world.kill(1);
     site.volume.power_cut(28);
-    assert_eq!(Running::start(&site, 2).state("g"), None);
+    assert_eq!(GroupBroker::start(&site, 2).state("g"), None);
     // A failed write: the member gets an error and retries, and the group is then durable.
-    let mut refused = 0;
+    let mut rejections = 0;
     for step in at..at + 8 {
-        let failed = How::Once(StepOutcome::Fail(StepFault::NoSpace));
+        let failed = InterruptMode::Once(StepOutcome::Fail(StepFault::NoSpace));
         let (site, running) = start(&Interrupt::new(step, failed));
         let joined = running.join("g", new_member());
-        let told = || {
-            let answer = running.sync("g", &joined);
-            site.world.run(answer).unwrap().unwrap()
+        let sync = || {
+            let response = running.sync("g", &joined);
+            site.world.run(response).unwrap().unwrap()
         };
-        while let Err(error) = told() {
+        while let Err(error) = sync() {
             assert_eq!(error, GroupError::CoordinatorNotAvailable);
-            refused += 1;
-            assert!(refused < 100, "step {step}");
-            site.world.pass(Duration::from_secs(1));
+            rejections += 1;
+            assert!(rejections < 100, "step {step}");
+            site.world.advance(Duration::from_secs(1));
         }
-        is_known_after_a_crash(&site, &joined);
+        assert_member_survives_crash(&site, &joined);
     }
-    assert!(refused > 0, "no step failed");
+    assert!(rejections > 0, "no step failed");
 }
 
-fn is_known_after_a_crash(site: &Site, joined: &Joined) {
+fn assert_member_survives_crash(site: &Site, joined: &Joined) {
     site.world.kill(1);
     site.volume.power_cut(29);
-    let second = Running::start(site, 2);
+    let second = GroupBroker::start(site, 2);
     assert_eq!(second.fetch("g"), BTreeMap::new());
     assert_eq!(second.commit_as("g", joined, 5), Ok(()));
 }

@@ -11,7 +11,7 @@ use store_adapter::volume::memory::{StepFault, StepHook, StepOutcome};
 use store_adapter::volume::{Volume as _, VolumePath};
 
 use super::super::ClusterNode;
-use super::world::{Group, How, Interrupt, Site, World, host};
+use super::world::{Interrupt, InterruptMode, ProcessId, Site, World, host};
 use super::{create, delete};
 use crate::machine::group::GroupError;
 use crate::machine::group::classic::Caller;
@@ -21,18 +21,18 @@ use crate::service::groups::{
 };
 use crate::service::txns::GroupDecisions;
 use crate::volume::format::{GroupOffsetsFile, decode};
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 /// A broker with its group coordinator.
 #[derive(Debug, Clone)]
-pub(super) struct Running {
+pub(super) struct GroupBroker {
     pub(super) world: World,
     pub(super) node: ClusterNode,
     pub(super) groups: Groups,
     pub(super) offsets: Offsets,
 }
 
-pub(super) const SIMPLE: Caller<'static> = Caller {
+pub(super) const SIMPLE_CONSUMER: Caller<'static> = Caller {
     member_id: "",
     instance_id: None,
 };
@@ -40,16 +40,16 @@ pub(super) const SIMPLE: Caller<'static> = Caller {
 pub(super) fn serve_with(
     world: &World,
     node: ClusterNode,
-    process: Group,
+    process: ProcessId,
     config: GroupConfig,
-) -> Running {
+) -> GroupBroker {
     let env = world.env(process);
     let groups = Groups::start(&env, config, Arc::new(node.clone()));
     let files: Arc<dyn GroupFiles> = node.group_files();
     let (view, slots) = (node.watch_view(), node.group_slots());
     let offsets = Offsets::start(&env, &groups, &files, view, slots);
     let world = world.clone();
-    Running {
+    GroupBroker {
         world,
         node,
         groups,
@@ -57,19 +57,23 @@ pub(super) fn serve_with(
     }
 }
 
-impl Running {
+impl GroupBroker {
     /// Returns `None` if startup fails or hangs.
-    pub(super) fn try_start(site: &Site, process: Group, hook: Arc<dyn StepHook>) -> Option<Self> {
+    pub(super) fn try_start(
+        site: &Site,
+        process: ProcessId,
+        hook: Arc<dyn StepHook>,
+    ) -> Option<Self> {
         let node = site.try_start(process, hook)?.ok()?;
         let running = serve_with(&site.world, node, process, GroupConfig::default());
         running.ready().then_some(running)
     }
 
-    pub(super) fn start(site: &Site, process: Group) -> Self {
+    pub(super) fn start(site: &Site, process: ProcessId) -> Self {
         Self::try_start(site, process, Interrupt::none()).unwrap()
     }
 
-    pub(super) fn start_with(site: &Site, process: Group, config: &GroupConfig) -> Self {
+    pub(super) fn start_with(site: &Site, process: ProcessId, config: &GroupConfig) -> Self {
         let node = site.start(process);
         let running = serve_with(&site.world, node, process, config.clone());
         assert!(running.ready());
@@ -84,7 +88,7 @@ impl Running {
             }
             let sleep = self
                 .world
-                .env(Group::MAX)
+                .env(ProcessId::MAX)
                 .clock
                 .sleep(Duration::from_millis(100));
             if self.world.run(sleep).is_none() {
@@ -101,7 +105,7 @@ impl Running {
         partition: i32,
         offset: i64,
     ) -> Result<Pending, GroupError> {
-        self.prepare_as(group, (SIMPLE, -1), (topic, partition, offset))
+        self.prepare_as(group, (SIMPLE_CONSUMER, -1), (topic, partition, offset))
     }
 
     pub(super) fn prepare_as(
@@ -150,7 +154,7 @@ impl Running {
             }
             let sleep = self
                 .world
-                .env(Group::MAX)
+                .env(ProcessId::MAX)
                 .clock
                 .sleep(Duration::from_millis(200));
             self.world.run(sleep)?;
@@ -176,14 +180,14 @@ impl Running {
                 Ok(found) => return found,
                 Err(error) => assert_eq!(error, GroupError::CoordinatorLoading),
             }
-            self.world.pass(Duration::from_millis(100));
+            self.world.advance(Duration::from_millis(100));
         }
         panic!("{group} can't be read");
     }
 }
 
 pub(super) fn path(group: &str) -> VolumePath {
-    Place::GroupOffsets(group.to_owned()).path()
+    StateFile::GroupOffsets(group.to_owned()).path()
 }
 
 /// Reads the group's file, if it exists.
@@ -212,15 +216,15 @@ pub(super) fn site(seed: u64) -> Site {
 }
 
 #[test]
-fn offsets_outlive_a_restart() {
+fn offsets_survive_a_restart() {
     let site = site(1);
-    let first = Running::start(&site, 1);
+    let first = GroupBroker::start(&site, 1);
     assert_eq!(first.commit("g", 0, 5), Some(Ok(())));
     assert_eq!(first.commit("g", 1, 6), Some(Ok(())));
     assert_eq!(first.commit(&"long".repeat(100), 1, 7), Some(Ok(())));
     site.world.kill(1);
     site.volume.power_cut(3);
-    let second = Running::start(&site, 2);
+    let second = GroupBroker::start(&site, 2);
     assert_eq!(second.fetch("g"), [(0, 5), (1, 6)].into());
     assert_eq!(second.fetch(&"long".repeat(100)), [(1, 7)].into());
     assert_eq!(second.fetch("other"), BTreeMap::new());
@@ -228,14 +232,14 @@ fn offsets_outlive_a_restart() {
 
 /// By group: the last offset acknowledged before the crash, and the offset in flight, which may
 /// have been stored.
-type Told = BTreeMap<&'static str, (i64, i64)>;
+type Acknowledged = BTreeMap<&'static str, (i64, i64)>;
 
 /// Sends commits, four at a time. Returns `None` if the broker hangs.
-fn live(running: &Running, told: &mut Told) -> Option<()> {
+fn run_workload(running: &GroupBroker, acked: &mut Acknowledged) -> Option<()> {
     for round in 1..4_i64 {
         let mut waiting = Vec::new();
         for group in ["g1", "g2"] {
-            let entry = told.entry(group).or_default();
+            let entry = acked.entry(group).or_default();
             entry.1 = round;
             for _ in 0..2 {
                 match running.prepare(group, "a", 0, round) {
@@ -246,7 +250,7 @@ fn live(running: &Running, told: &mut Told) -> Option<()> {
         }
         for (group, pending) in waiting {
             running.world.run(pending.durable())?.unwrap();
-            let entry = told.entry(group).or_default();
+            let entry = acked.entry(group).or_default();
             entry.0 = round;
         }
     }
@@ -256,17 +260,17 @@ fn live(running: &Running, told: &mut Told) -> Option<()> {
 #[test]
 fn a_crash_at_any_step_loses_no_acknowledged_commit() {
     let counted = Interrupt::none();
-    Running::try_start(&site(0), 1, counted.clone()).unwrap();
+    GroupBroker::try_start(&site(0), 1, counted.clone()).unwrap();
     let mut crashes = 0;
     // Startup repeats the same steps for each slot, so a sample is enough.
     let starting = (0..counted.steps()).step_by(29);
     for at in starting.chain(counted.steps()..) {
         for cut in [None, Some(at)] {
             let site = site(at);
-            let hook = Interrupt::new(at, How::Stop);
-            let mut told = Told::new();
-            let running = Running::try_start(&site, 1, hook.clone());
-            let survived = running.and_then(|running| live(&running, &mut told));
+            let hook = Interrupt::new(at, InterruptMode::Stop);
+            let mut acked = Acknowledged::new();
+            let running = GroupBroker::try_start(&site, 1, hook.clone());
+            let survived = running.and_then(|running| run_workload(&running, &mut acked));
             if survived.is_some() && hook.steps() <= at {
                 assert!(crashes > 60, "only {crashes} crashes");
                 return;
@@ -279,38 +283,42 @@ fn a_crash_at_any_step_loses_no_acknowledged_commit() {
             for group in ["g1", "g2"] {
                 file(&site, group);
             }
-            let again = Running::start(&site, 2);
-            for (group, (acknowledged, open)) in &told {
+            let again = GroupBroker::start(&site, 2);
+            for (group, (acknowledged, open)) in &acked {
                 let found = again.fetch(group).get(&0).copied().unwrap_or(0);
                 let allowed = found == *acknowledged || found == *open;
                 assert!(
                     allowed,
-                    "step {at}, cut {cut:?}: {group} {found}, told {told:?}"
+                    "step {at}, cut {cut:?}: {group} {found}, told {acked:?}"
                 );
                 again.commit_until_done(group, 0, 9).unwrap();
                 assert_eq!(again.fetch(group), [(0, 9)].into());
             }
-            assert!(again.node.damage().is_empty(), "{:?}", again.node.damage());
+            assert!(
+                again.node.corrupt_files().is_empty(),
+                "{:?}",
+                again.node.corrupt_files()
+            );
         }
     }
 }
 
 #[test]
-fn a_failure_at_any_step_is_told_and_passes() {
+fn failure_at_any_step_is_reported_and_a_retry_succeeds() {
     let faults = [
         StepOutcome::Fail(StepFault::Io),
         StepOutcome::Fail(StepFault::NoSpace),
         StepOutcome::FailAfter(StepFault::Io),
     ];
     let counted = Interrupt::none();
-    Running::try_start(&site(0), 2, counted.clone()).unwrap();
+    GroupBroker::try_start(&site(0), 2, counted.clone()).unwrap();
     let mut failures = 0;
     let starting = (0..counted.steps()).step_by(29);
     for at in starting.chain(counted.steps()..) {
         for fault in faults {
             let site = site(at);
-            let hook = Interrupt::new(at, How::Once(fault));
-            let Some(running) = Running::try_start(&site, 2, hook.clone()) else {
+            let hook = Interrupt::new(at, InterruptMode::Once(fault));
+            let Some(running) = GroupBroker::try_start(&site, 2, hook.clone()) else {
                 // The fault hit startup, which reported it.
                 continue;
             };
@@ -328,7 +336,7 @@ fn a_failure_at_any_step_is_told_and_passes() {
             }
             site.world.kill(2);
             site.volume.power_cut(at);
-            let again = Running::start(&site, 3);
+            let again = GroupBroker::start(&site, 3);
             assert_eq!(again.fetch("g"), [(0, acknowledged)].into(), "step {at}");
             if hook.steps() <= at {
                 assert!(failures > 10, "only {failures} failures");
@@ -342,17 +350,17 @@ fn a_failure_at_any_step_is_told_and_passes() {
 /// step was reached.
 fn taken_over_at(at: u64, steps_before: u64) -> bool {
     let mut site = site(7);
-    let hook = Interrupt::new(steps_before + at, How::Hold);
-    let old = Running::try_start(&site, 1, hook.clone()).unwrap();
+    let hook = Interrupt::new(steps_before + at, InterruptMode::Hold);
+    let old = GroupBroker::try_start(&site, 1, hook.clone()).unwrap();
     assert_eq!(old.commit("g", 0, 5), Some(Ok(())));
     let pending = old.prepare("g", "a", 0, 1).unwrap();
-    site.world.pass(Duration::from_millis(500));
+    site.world.advance(Duration::from_millis(500));
     if hook.steps() <= steps_before + at {
         return false;
     }
     site.host = host("b", 1);
     site.host.boot_id = "another".into();
-    let new = Running::start(&site, 2);
+    let new = GroupBroker::start(&site, 2);
     let taken = new.fetch("g")[&0];
     assert_eq!(new.commit("g", 0, 6), Some(Ok(())));
     let offsets = path("g").to_string();
@@ -371,9 +379,9 @@ fn taken_over_at(at: u64, steps_before: u64) -> bool {
 }
 
 #[test]
-fn a_taker_fences_the_old_owner() {
+fn takeover_fences_the_old_owner() {
     let hook = Interrupt::none();
-    let counted = Running::try_start(&site(7), 1, hook.clone()).unwrap();
+    let counted = GroupBroker::try_start(&site(7), 1, hook.clone()).unwrap();
     assert_eq!(counted.commit("g", 0, 5), Some(Ok(())));
     let steps_before = hook.steps();
     let held = (0..1_000)
@@ -384,9 +392,9 @@ fn a_taker_fences_the_old_owner() {
 }
 
 #[test]
-fn a_damaged_file_stops_its_group_alone() {
+fn corrupt_file_blocks_only_its_group() {
     let site = site(8);
-    let first = Running::start(&site, 1);
+    let first = GroupBroker::start(&site, 1);
     for group in ["bad", "gone", "good"] {
         assert_eq!(first.commit(group, 0, 5), Some(Ok(())));
     }
@@ -397,9 +405,9 @@ fn a_damaged_file_stops_its_group_alone() {
         .run(async move { volume.remove(&gone).await })
         .unwrap()
         .unwrap();
-    let second = Running::start(&site, 2);
+    let second = GroupBroker::start(&site, 2);
     assert_eq!(second.fetch("good"), [(0, 5)].into());
-    site.world.pass(Duration::from_secs(2));
+    site.world.advance(Duration::from_secs(2));
     let loading = Some(Err(GroupError::CoordinatorLoading));
     for group in ["bad", "gone"] {
         assert_eq!(second.try_fetch(group), Err(GroupError::CoordinatorLoading));
@@ -412,20 +420,25 @@ fn a_damaged_file_stops_its_group_alone() {
         assert_eq!(deleted, Some(GroupError::CoordinatorLoading), "{group}");
     }
     assert_eq!(second.commit("good", 0, 6), Some(Ok(())));
-    let damaged: Vec<String> = second.node.damage().into_iter().map(|d| d.path).collect();
-    assert_eq!(damaged, [path("bad").to_string(), path("gone").to_string()]);
-    assert!(second.node.damage()[0].copy.is_some());
+    let corrupt: Vec<String> = second
+        .node
+        .corrupt_files()
+        .into_iter()
+        .map(|d| d.path)
+        .collect();
+    assert_eq!(corrupt, [path("bad").to_string(), path("gone").to_string()]);
+    assert!(second.node.corrupt_files()[0].copy.is_some());
     // Once the file is repaired, the group recovers without a restart.
     site.put(
         &path("bad"),
         br#"{"offsets":{"a/0":4},"group":"bad","seq":3}"#,
     );
-    site.world.pass(Duration::from_secs(2));
+    site.world.advance(Duration::from_secs(2));
     assert_eq!(second.fetch("bad"), [(0, 4)].into());
 }
 
 /// The decision on a transaction of producer 7, epoch 0.
-fn ended(txn_seq: u64, commit: bool) -> TxnEnd {
+fn txn_end(txn_seq: u64, commit: bool) -> TxnEnd {
     TxnEnd {
         producer_id: ProducerId(7),
         number: TxnNumber {
@@ -437,21 +450,24 @@ fn ended(txn_seq: u64, commit: bool) -> TxnEnd {
 }
 
 #[test]
-fn a_group_that_can_not_be_decided_holds_no_other_up() {
+fn corrupt_group_does_not_block_the_decision_for_other_groups() {
     let site = site(14);
-    let first = Running::start(&site, 1);
+    let first = GroupBroker::start(&site, 1);
     for group in ["bad", "good"] {
         assert_eq!(stage(&first, group, 1), Ok(()));
     }
     site.world.kill(1);
     site.put(&path("bad"), b"{");
-    let second = Running::start(&site, 2);
-    let stable = |running: &Running| {
-        let asked = [TopicPartitions {
+    let second = GroupBroker::start(&site, 2);
+    let stable = |running: &GroupBroker| {
+        let requested = [TopicPartitions {
             topic: "a".into(),
             partitions: vec![0],
         }];
-        let fetched = running.offsets.fetch("good", Some(&asked), true).unwrap();
+        let fetched = running
+            .offsets
+            .fetch("good", Some(&requested), true)
+            .unwrap();
         let partitions = fetched.iter().flat_map(|topic| &topic.partitions);
         partitions
             .map(|(_, offset)| offset.clone())
@@ -460,7 +476,7 @@ fn a_group_that_can_not_be_decided_holds_no_other_up() {
     assert_eq!(stable(&second), [FetchedOffset::Unstable]);
     let offsets = second.offsets.clone();
     let groups = ["bad".into(), "good".into()].into();
-    let decided = async move { GroupDecisions::decide(&offsets, groups, ended(1, true)).await };
+    let decided = async move { GroupDecisions::decide(&offsets, groups, txn_end(1, true)).await };
     assert!(site.world.run(decided).unwrap().is_err());
     assert_eq!(second.fetch("good"), [(0, 5)].into());
     assert_ne!(stable(&second), [FetchedOffset::Unstable]);
@@ -468,51 +484,51 @@ fn a_group_that_can_not_be_decided_holds_no_other_up() {
 
 /// Topics are identified by ID: an offset for a deleted topic of the same name is rejected.
 #[test]
-fn an_offset_that_waited_for_its_transaction_does_not_drop_those_of_a_new_topic() {
+fn late_offset_for_a_deleted_topic_keeps_offsets_of_its_successor() {
     let site = site(15);
-    let running = Running::start(&site, 1);
-    let late = staged(&running, 1);
+    let running = GroupBroker::start(&site, 1);
+    let late = txn_offset(&running, 1);
     let topic = running.node.view().topics.get("a").unwrap().id;
     delete(&site.world, &running.node, topic).unwrap();
-    let refused = running
+    let rejected = running
         .offsets
-        .stage("g", SIMPLE, -1, &late.0, vec![late.1.clone()]);
-    assert_eq!(refused.unwrap().err(), Some(StageError::TopicGone));
+        .stage("g", SIMPLE_CONSUMER, -1, &late.0, vec![late.1.clone()]);
+    assert_eq!(rejected.unwrap().err(), Some(StageError::TopicGone));
     create(&site.world, &running.node, "a").unwrap();
     assert_eq!(running.commit("g", 0, 7), Some(Ok(())));
-    let refused = running
+    let rejected = running
         .offsets
-        .stage("g", SIMPLE, -1, &late.0, vec![late.1]);
-    assert_eq!(refused.unwrap().err(), Some(StageError::TopicGone));
+        .stage("g", SIMPLE_CONSUMER, -1, &late.0, vec![late.1]);
+    assert_eq!(rejected.unwrap().err(), Some(StageError::TopicGone));
     assert_eq!(running.fetch("g"), [(0, 7)].into());
 }
 
 #[test]
-fn a_damaged_file_under_a_hashed_name_stops_its_group_alone() {
+fn corrupt_file_with_a_hashed_name_blocks_only_its_group() {
     let site = site(13);
     let (bad, good) = ("bad-".repeat(100), "good".repeat(100));
-    let first = Running::start(&site, 1);
+    let first = GroupBroker::start(&site, 1);
     for group in [&bad, &good] {
         assert_eq!(first.commit(group, 0, 5), Some(Ok(())));
     }
     site.world.kill(1);
     site.put(&path(&bad), b"{");
-    let second = Running::start(&site, 2);
+    let second = GroupBroker::start(&site, 2);
     assert_eq!(second.fetch(&good), [(0, 5)].into());
     let loading = Err(GroupError::CoordinatorLoading);
     assert_eq!(second.try_fetch(&bad), loading);
-    site.world.pass(Duration::from_secs(2));
+    site.world.advance(Duration::from_secs(2));
     assert_eq!(second.try_fetch(&bad), loading);
     let repaired = format!("{{\"offsets\":{{\"a/0\":4}},\"group\":{bad:?},\"seq\":3}}");
     site.put(&path(&bad), repaired.as_bytes());
-    site.world.pass(Duration::from_secs(2));
+    site.world.advance(Duration::from_secs(2));
     assert_eq!(second.fetch(&bad), [(0, 4)].into());
 }
 
 #[test]
-fn groups_that_are_only_asked_for_take_no_memory() {
+fn fetching_unknown_groups_uses_no_memory() {
     let site = site(14);
-    let running = Running::start(&site, 1);
+    let running = GroupBroker::start(&site, 1);
     for number in 0..100 {
         // As long as names can be, and hashed.
         let group = format!("{number}-{}", "long".repeat(100));
@@ -522,10 +538,10 @@ fn groups_that_are_only_asked_for_take_no_memory() {
 }
 
 #[test]
-fn commits_that_wait_share_a_write() {
+fn concurrent_commits_share_a_write() {
     let site = site(9);
     let hook = Interrupt::none();
-    let running = Running::try_start(&site, 1, hook.clone()).unwrap();
+    let running = GroupBroker::try_start(&site, 1, hook.clone()).unwrap();
     assert_eq!(running.commit("g", 0, 0), Some(Ok(())));
     let steps = |work: &dyn Fn()| {
         let before = hook.steps();
@@ -551,14 +567,14 @@ fn commits_that_wait_share_a_write() {
 }
 
 #[test]
-fn a_topic_takes_its_offsets_along() {
+fn deleting_a_topic_deletes_its_offsets() {
     let site = site(10);
-    let running = Running::start(&site, 1);
+    let running = GroupBroker::start(&site, 1);
     assert_eq!(running.commit("g", 0, 5), Some(Ok(())));
     let id = running.node.view().topics.get("a").unwrap().id;
     delete(&site.world, &running.node, id).unwrap();
     assert_eq!(running.fetch("g"), BTreeMap::new());
-    site.world.pass(Duration::from_secs(1));
+    site.world.advance(Duration::from_secs(1));
     assert_eq!(file(&site, "g").unwrap().offsets, Some(BTreeMap::new()));
     create(&site.world, &running.node, "a").unwrap();
     assert_eq!(running.fetch("g"), BTreeMap::new());
@@ -566,7 +582,7 @@ fn a_topic_takes_its_offsets_along() {
     assert_eq!(running.fetch("g"), [(1, 1)].into());
 }
 
-impl Running {
+impl GroupBroker {
     pub(super) fn delete_group(&self, group: &'static str) -> Result<(), GroupError> {
         let offsets = self.offsets.clone();
         let deleted = self
@@ -577,7 +593,7 @@ impl Running {
 }
 
 /// The paths of all group files, including those in the slots' areas.
-fn left_of_g(site: &Site) -> Vec<String> {
+fn group_file_paths(site: &Site) -> Vec<String> {
     let names = site.files().into_keys();
     names
         .filter(|name| name.contains("__consumer_offsets"))
@@ -587,18 +603,18 @@ fn left_of_g(site: &Site) -> Vec<String> {
 #[test]
 fn a_deleted_group_leaves_nothing() {
     let site = site(11);
-    let running = Running::start(&site, 1);
+    let running = GroupBroker::start(&site, 1);
     assert_eq!(running.commit("g", 0, 5), Some(Ok(())));
-    assert_eq!(left_of_g(&site).len(), 2, "its file and the mark");
+    assert_eq!(group_file_paths(&site).len(), 2, "its file and the mark");
     assert_eq!(running.delete_group("g"), Ok(()));
     assert_eq!(running.delete_group("g"), Err(GroupError::GroupIdNotFound));
     assert_eq!(running.fetch("g"), BTreeMap::new());
-    running.world.pass(Duration::from_secs(1));
-    assert_eq!(left_of_g(&site), [""; 0]);
+    running.world.advance(Duration::from_secs(1));
+    assert_eq!(group_file_paths(&site), [""; 0]);
     assert!(running.groups.cell("g").is_none());
     site.world.kill(1);
     site.volume.power_cut(0);
-    let again = Running::start(&site, 2);
+    let again = GroupBroker::start(&site, 2);
     assert_eq!(again.fetch("g"), BTreeMap::new());
     assert_eq!(again.delete_group("g"), Err(GroupError::GroupIdNotFound));
     for offset in 1..4 {
@@ -608,11 +624,11 @@ fn a_deleted_group_leaves_nothing() {
     }
     assert_eq!(again.commit("g", 0, 4), Some(Ok(())));
     site.world.kill(2);
-    assert_eq!(Running::start(&site, 3).fetch("g"), [(0, 4)].into());
+    assert_eq!(GroupBroker::start(&site, 3).fetch("g"), [(0, 4)].into());
 }
 
 #[test]
-fn what_older_brokers_left_of_deleted_groups_goes_at_the_start() {
+fn group_tombstones_of_older_versions_are_removed_at_startup() {
     let site = site(14);
     let gone = br#"{"group":"g","deleted":true}"#;
     site.put(&path("g"), gone);
@@ -624,9 +640,9 @@ fn what_older_brokers_left_of_deleted_groups_goes_at_the_start() {
         &path("kept"),
         br#"{"group":"kept","deleted":true,"more":1}"#,
     );
-    let running = Running::start(&site, 1);
+    let running = GroupBroker::start(&site, 1);
     assert_eq!(running.fetch("g"), BTreeMap::new());
-    running.world.pass(Duration::from_secs(2));
+    running.world.advance(Duration::from_secs(2));
     assert!(file(&site, "g").is_none());
     assert!(
         file(&site, "kept").is_some(),
@@ -634,65 +650,68 @@ fn what_older_brokers_left_of_deleted_groups_goes_at_the_start() {
     );
     assert_eq!(running.commit("g", 0, 5), Some(Ok(())));
     site.world.kill(1);
-    assert_eq!(Running::start(&site, 2).fetch("g"), [(0, 5)].into());
+    assert_eq!(GroupBroker::start(&site, 2).fetch("g"), [(0, 5)].into());
 }
 
-/// Commits to a group, deletes it and recreates it. `may` tracks the offsets that may be stored,
-/// with 0 for none. Returns `None` if the broker hangs.
-fn come_and_go(running: &Running, may: &mut Vec<i64>) -> Option<()> {
+/// Commits to a group, deletes it and recreates it. `allowed_offsets` tracks the offsets that may
+/// be stored, with 0 for none. Returns `None` if the broker hangs.
+fn delete_and_recreate(running: &GroupBroker, allowed_offsets: &mut Vec<i64>) -> Option<()> {
     for offset in 1..4 {
-        may.push(offset);
+        allowed_offsets.push(offset);
         running.commit_until_done("g", 0, offset)?;
-        *may = vec![offset];
+        *allowed_offsets = vec![offset];
         if offset == 3 {
             break;
         }
-        may.push(0);
+        allowed_offsets.push(0);
         let offsets = running.offsets.clone();
         let deleting = async move { offsets.delete_group("g").await };
         if running.world.run(deleting)? == Ok(()) {
-            *may = vec![0];
+            *allowed_offsets = vec![0];
         }
         // Wait for the file to be removed.
-        running.world.pass(Duration::from_secs(1));
+        running.world.advance(Duration::from_secs(1));
     }
     Some(())
 }
 
 #[test]
-fn a_group_that_comes_back_is_kept_whatever_its_removal_met() {
+fn recreated_group_survives_any_fault_during_its_deletion() {
     let counted = Interrupt::none();
-    let running = Running::try_start(&site(0), 1, counted.clone()).unwrap();
+    let running = GroupBroker::try_start(&site(0), 1, counted.clone()).unwrap();
     let begun = counted.steps();
-    come_and_go(&running, &mut vec![0]).unwrap();
+    delete_and_recreate(&running, &mut vec![0]).unwrap();
     let ended = counted.steps();
     assert!(ended > begun + 50, "{begun} to {ended}");
-    let hows = [
-        How::Stop,
-        How::Once(StepOutcome::Fail(StepFault::Io)),
-        How::Once(StepOutcome::FailAfter(StepFault::Io)),
-        How::Once(StepOutcome::Late(StepFault::Io)),
+    let modes = [
+        InterruptMode::Stop,
+        InterruptMode::Once(StepOutcome::Fail(StepFault::Io)),
+        InterruptMode::Once(StepOutcome::FailAfter(StepFault::Io)),
+        InterruptMode::Once(StepOutcome::Late(StepFault::Io)),
     ];
-    for (at, how) in (begun..ended).zip(hows.iter().cycle()) {
+    for (at, mode) in (begun..ended).zip(modes.iter().cycle()) {
         let site = site(at);
-        let hook = Interrupt::new(at, *how);
-        let running = Running::try_start(&site, 1, hook).unwrap();
-        let mut may = vec![0];
-        let survived = come_and_go(&running, &mut may).is_some();
-        assert!(survived || *how == How::Stop, "step {at}, {how:?}");
+        let hook = Interrupt::new(at, *mode);
+        let running = GroupBroker::try_start(&site, 1, hook).unwrap();
+        let mut allowed_offsets = vec![0];
+        let survived = delete_and_recreate(&running, &mut allowed_offsets).is_some();
+        assert!(
+            survived || *mode == InterruptMode::Stop,
+            "step {at}, {mode:?}"
+        );
         for process in 2..4 {
             site.world.kill(process - 1);
-            if *how == How::Stop {
+            if *mode == InterruptMode::Stop {
                 site.volume.power_cut(at);
             }
-            let again = Running::start(&site, process);
+            let again = GroupBroker::start(&site, process);
             let found = again.fetch("g").get(&0).copied().unwrap_or(0);
             assert!(
-                may.contains(&found),
-                "step {at}, {how:?}: {found} of {may:?}"
+                allowed_offsets.contains(&found),
+                "step {at}, {mode:?}: {found} of {allowed_offsets:?}"
             );
             again.commit_until_done("g", 0, 100).unwrap();
-            may = vec![100];
+            allowed_offsets = vec![100];
             while !site.volume.late().is_empty() {
                 // The target of the delayed operation is already removed or marked for removal.
                 drop(site.volume.run_late(0));
@@ -702,32 +721,32 @@ fn a_group_that_comes_back_is_kept_whatever_its_removal_met() {
 }
 
 #[test]
-fn a_group_whose_offsets_expired_is_gone() {
+fn group_is_deleted_when_its_offsets_expire() {
     let site = site(12);
     let mut config = GroupConfig::default();
     config.offsets.retention_ms = 60_000;
     config.offsets.retention_check_interval = Duration::from_secs(10);
-    let running = Running::start_with(&site, 1, &config);
+    let running = GroupBroker::start_with(&site, 1, &config);
     assert_eq!(running.commit("g", 0, 5), Some(Ok(())));
-    site.world.pass(Duration::from_secs(50));
+    site.world.advance(Duration::from_secs(50));
     assert_eq!(running.commit("h", 0, 6), Some(Ok(())));
     assert_eq!(running.fetch("g"), [(0, 5)].into());
-    site.world.pass(Duration::from_secs(30));
+    site.world.advance(Duration::from_secs(30));
     assert_eq!(running.fetch("g"), BTreeMap::new());
-    running.world.pass(Duration::from_secs(1));
+    running.world.advance(Duration::from_secs(1));
     assert!(file(&site, "g").is_none());
     assert_eq!(running.fetch("h"), [(0, 6)].into());
 }
 
 /// Ends a transaction of producer 7 for a group, durably.
-fn decide(running: &Running, group: &str, txn_seq: u64, commit: bool) {
-    let decided = running.offsets.decide(group, ended(txn_seq, commit));
+fn decide(running: &GroupBroker, group: &str, txn_seq: u64, commit: bool) {
+    let decided = running.offsets.decide(group, txn_end(txn_seq, commit));
     let pending = decided.unwrap().expect("nothing earlier is open");
     assert_eq!(running.world.run(pending.durable()), Some(Ok(())));
 }
 
 /// An offset of a transaction of producer 7.
-fn staged(running: &Running, txn_seq: u64) -> (NewTxn, NewOffset) {
+fn txn_offset(running: &GroupBroker, txn_seq: u64) -> (NewTxn, NewOffset) {
     let view = running.node.view();
     let txn = NewTxn {
         producer_id: ProducerId(7),
@@ -747,9 +766,11 @@ fn staged(running: &Running, txn_seq: u64) -> (NewTxn, NewOffset) {
 }
 
 /// Stages an offset for a transaction of producer 7, and waits until it is durable.
-fn stage(running: &Running, group: &str, txn_seq: u64) -> Result<(), StageError> {
-    let (txn, new) = staged(running, txn_seq);
-    let staged = running.offsets.stage(group, SIMPLE, -1, &txn, vec![new]);
+fn stage(running: &GroupBroker, group: &str, txn_seq: u64) -> Result<(), StageError> {
+    let (txn, new) = txn_offset(running, txn_seq);
+    let staged = running
+        .offsets
+        .stage(group, SIMPLE_CONSUMER, -1, &txn, vec![new]);
     let pending = staged.unwrap()?;
     assert_eq!(running.world.run(pending.durable()), Some(Ok(())));
     Ok(())
@@ -757,14 +778,14 @@ fn stage(running: &Running, group: &str, txn_seq: u64) -> Result<(), StageError>
 
 /// If it were accepted, the offset would stay staged forever.
 #[test]
-fn an_offset_that_comes_behind_the_end_of_its_transaction_is_refused() {
+fn offset_staged_after_its_transaction_ended_is_rejected() {
     let site = site(13);
     let mut config = GroupConfig::default();
     config.offsets.retention_check_interval = Duration::from_secs(10);
     config.offsets.producer_id_expiration_ms = 60_000;
-    let start = |process| Running::start_with(&site, process, &config);
+    let start = |process| GroupBroker::start_with(&site, process, &config);
     let first = start(1);
-    let remove = |running: &Running, group: &'static str| {
+    let remove = |running: &GroupBroker, group: &'static str| {
         let offsets = running.offsets.clone();
         let deleted = running
             .world
@@ -780,7 +801,7 @@ fn an_offset_that_comes_behind_the_end_of_its_transaction_is_refused() {
         decide(&first, group, 1, false);
     }
     assert_eq!(remove(&first, "late"), Ok(()));
-    let refused = |running: &Running| {
+    let assert_rejected = |running: &GroupBroker| {
         for group in groups {
             let late = stage(running, group, 1);
             assert_eq!(late, Err(StageError::Decided), "{group}");
@@ -789,19 +810,19 @@ fn an_offset_that_comes_behind_the_end_of_its_transaction_is_refused() {
             assert_eq!(remove(running, group), Err(GroupError::GroupIdNotFound));
         }
     };
-    refused(&first);
-    site.world.pass(Duration::from_secs(30));
-    refused(&first);
+    assert_rejected(&first);
+    site.world.advance(Duration::from_secs(30));
+    assert_rejected(&first);
     site.world.kill(1);
     site.volume.power_cut(3);
     let second = start(2);
-    refused(&second);
+    assert_rejected(&second);
     // The producer's next transaction is unaffected.
     assert_eq!(stage(&second, "never", 2), Ok(()));
     decide(&second, "never", 2, true);
     assert_eq!(second.fetch("never"), [(0, 5)].into());
     // The decisions are kept until the producer ID expires.
-    site.world.pass(Duration::from_secs(90));
+    site.world.advance(Duration::from_secs(90));
     for group in ["deleted", "late"] {
         assert!(file(&site, group).is_none(), "{group}");
     }
@@ -809,9 +830,9 @@ fn an_offset_that_comes_behind_the_end_of_its_transaction_is_refused() {
 }
 
 #[test]
-fn deletions_of_many_groups_are_written_side_by_side() {
+fn group_deletions_are_written_concurrently() {
     let site = site(45);
-    let running = Running::start(&site, 1);
+    let running = GroupBroker::start(&site, 1);
     for group in ["g", "h"] {
         assert_eq!(running.commit(group, 0, 5), Some(Ok(())));
     }
@@ -825,22 +846,22 @@ fn deletions_of_many_groups_are_written_side_by_side() {
 }
 
 #[test]
-fn offsets_of_all_groups_share_their_memory() {
+fn offsets_of_all_groups_share_one_memory_budget() {
     let site = site(46);
     let config = GroupConfig {
         offsets_bytes_max: 2_000,
         ..GroupConfig::default()
     };
-    let start = |process| Running::start_with(&site, process, &config);
+    let start = |process| GroupBroker::start_with(&site, process, &config);
     let first = start(1);
     for group in ["g", "h"] {
         assert_eq!(first.commit(group, 0, 5), Some(Ok(())));
     }
-    let refused = Some(Err(GroupError::CoordinatorNotAvailable));
-    let full = |running: &Running| {
-        assert_eq!(running.commit("i", 0, 5), refused);
+    let rejected = Some(Err(GroupError::CoordinatorNotAvailable));
+    let full = |running: &GroupBroker| {
+        assert_eq!(running.commit("i", 0, 5), rejected);
         assert!(running.groups.cell("i").is_none(), "nothing is kept of it");
-        assert_eq!(running.commit("g", 1, 5), refused);
+        assert_eq!(running.commit("g", 1, 5), rejected);
         // Existing offsets can still be updated.
         assert_eq!(running.commit("g", 0, 6), Some(Ok(())));
     };
@@ -852,25 +873,27 @@ fn offsets_of_all_groups_share_their_memory() {
     }
     full(&second);
     assert_eq!(second.delete_group("h"), Ok(()));
-    site.world.pass(Duration::from_secs(1));
+    site.world.advance(Duration::from_secs(1));
     assert_eq!(second.commit("i", 0, 5), Some(Ok(())));
 }
 
 /// Staged offsets count in addition to committed ones, and a retry uses no more memory.
 #[test]
-fn staged_offsets_take_their_room() {
+fn staged_offsets_count_against_the_memory_budget() {
     let site = site(47);
     let config = GroupConfig {
         offsets_bytes_max: 1_400,
         ..GroupConfig::default()
     };
-    let running = Running::start_with(&site, 1, &config);
+    let running = GroupBroker::start_with(&site, 1, &config);
     assert_eq!(running.commit("g", 0, 5), Some(Ok(())));
-    let (txn, new) = staged(&running, 1);
-    let refused = running.offsets.stage("g", SIMPLE, -1, &txn, vec![new]);
-    assert_eq!(refused.err(), Some(GroupError::CoordinatorNotAvailable));
+    let (txn, new) = txn_offset(&running, 1);
+    let rejected = running
+        .offsets
+        .stage("g", SIMPLE_CONSUMER, -1, &txn, vec![new]);
+    assert_eq!(rejected.err(), Some(GroupError::CoordinatorNotAvailable));
     assert_eq!(running.delete_group("g"), Ok(()));
-    site.world.pass(Duration::from_secs(1));
+    site.world.advance(Duration::from_secs(1));
     for _ in 0..2 {
         assert_eq!(stage(&running, "h", 1), Ok(()));
     }

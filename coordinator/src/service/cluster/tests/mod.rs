@@ -2,7 +2,7 @@
 
 mod assigned;
 mod boot;
-mod changes;
+mod corruption;
 mod crash;
 mod docs;
 mod features;
@@ -11,17 +11,17 @@ mod files;
 mod group_loading;
 mod group_members;
 mod groups;
-mod harm;
 mod queues;
-mod real;
-mod refusing;
+mod real_volume;
 mod rerouting;
+mod topic_changes;
 mod topics;
-mod twins;
-mod txn_troubles;
+mod txn_failures;
 mod txns;
+mod unwritable;
 mod watcher;
 mod world;
+mod zombie;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -11,29 +11,29 @@ use store_adapter::local::MemoryIdentity;
 use store_adapter::volume::Volume as _;
 use store_adapter::volume::memory::Staleness;
 
-use super::txns::{Outside, Running, ids, session, site};
-use super::world::{Group, Interrupt, Site, config, host};
+use super::txns::{FakePorts, TxnBroker, ids, session, site};
+use super::world::{Interrupt, ProcessId, Site, config, host};
 use crate::machine::txn::{Added, Session, TxnError};
 use crate::service::cluster::ClusterNode;
-use crate::service::marker_queue::{MarkerQueues, QueueName, Received};
+use crate::service::marker_queue::{MarkerQueues, QueueName, ReceivedEntry};
 use crate::service::txns::Txns;
 use crate::volume::format::{MarkerQueueFile, decode};
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 const GATED: Result<Added, TxnError> = Err(TxnError::ConcurrentTransactions);
 
 /// Broker 0, running as process 1, queues its markers for broker 1.
 struct Pair {
     site: Site,
-    outside: Arc<Outside>,
-    running: Running,
+    fakes: Arc<FakePorts>,
+    running: TxnBroker,
     queues: MarkerQueues,
     /// Broker 1, running as process 2.
     receiver: MarkerQueues,
     id: String,
 }
 
-pub(super) fn queues(site: &Site, process: Group, running: &Running) -> MarkerQueues {
+pub(super) fn queues(site: &Site, process: ProcessId, running: &TxnBroker) -> MarkerQueues {
     MarkerQueues::start(&site.world.env(process), running.node.queue_files())
 }
 
@@ -41,11 +41,11 @@ impl Pair {
     /// Starts both brokers and commits one transaction. Also returns the producer's next session.
     fn start(seed: u64) -> (Self, Session) {
         let site = site(seed);
-        let outside = Arc::new(Outside::default());
-        outside.remote.store(true, Ordering::Relaxed);
-        let running = Running::start(&site, &outside, 1);
+        let fakes = Arc::new(FakePorts::default());
+        fakes.remote.store(true, Ordering::Relaxed);
+        let running = TxnBroker::start(&site, &fakes, 1);
         let queues = queues(&site, 1, &running);
-        *outside.queue.lock() = Some(queues.clone());
+        *fakes.queue.lock() = Some(queues.clone());
         let [id, ..] = ids();
         let begun = running.init(&id).unwrap().unwrap();
         running.add(&id, begun).unwrap().unwrap();
@@ -53,7 +53,7 @@ impl Pair {
         let receiver = receiver(&site, 1, 2);
         let pair = Self {
             site,
-            outside,
+            fakes,
             running,
             queues,
             receiver,
@@ -62,7 +62,7 @@ impl Pair {
         (pair, next)
     }
 
-    fn received(&self) -> Vec<Received> {
+    fn received(&self) -> Vec<ReceivedEntry> {
         let receiver = self.receiver.clone();
         let received = self
             .site
@@ -71,7 +71,7 @@ impl Pair {
         received.unwrap().unwrap()
     }
 
-    fn done(&self, one: &Received) {
+    fn done(&self, one: &ReceivedEntry) {
         let (receiver, one) = (self.receiver.clone(), one.clone());
         let done = self
             .site
@@ -103,7 +103,7 @@ impl Pair {
         queued.collect()
     }
 
-    fn remove(&self, place: &Place) {
+    fn remove(&self, place: &StateFile) {
         let (volume, path) = (self.site.volume.clone(), place.path());
         let removed = self
             .site
@@ -124,7 +124,7 @@ fn settle(site: &Site, queues: &MarkerQueues, txns: &Txns) {
 }
 
 /// Another broker on the same volume.
-pub(super) fn receiver(site: &Site, broker: i32, process: Group) -> MarkerQueues {
+pub(super) fn receiver(site: &Site, broker: i32, process: ProcessId) -> MarkerQueues {
     let mut other = site.clone();
     // Broker 0 does not appear to be running on this host, so a second standalone broker can start.
     other.host = host("a", process);
@@ -134,8 +134,8 @@ pub(super) fn receiver(site: &Site, broker: i32, process: Group) -> MarkerQueues
     MarkerQueues::start(&site.world.env(process), node.queue_files())
 }
 
-fn entry(to: i32, epoch: i16) -> Place {
-    Place::MarkerQueue(BrokerId(to), ProducerId(1_000), ProducerEpoch(epoch))
+fn entry(to: i32, epoch: i16) -> StateFile {
+    StateFile::MarkerQueue(BrokerId(to), ProducerId(1_000), ProducerEpoch(epoch))
 }
 
 /// An entry without partitions, as a file.
@@ -196,20 +196,20 @@ fn an_entry_is_confirmed_by_its_done_file() {
 }
 
 #[test]
-fn an_entry_that_is_put_again_is_written_and_carried_out_once() {
+fn repeated_put_writes_and_applies_an_entry_once() {
     let (pair, _) = Pair::start(8);
     let [one] = &pair.received()[..] else {
         panic!("not one");
     };
     // The coordinator repeats a decision's effects until all of them succeed.
-    let again = |queues: &MarkerQueues, asked_ms: i64| {
+    let again = |queues: &MarkerQueues, enqueued_at: i64| {
         let name = QueueName {
             to: BrokerId(1),
             pid: one.pid,
             record_epoch: one.record_epoch,
         };
         let file = MarkerQueueFile {
-            enqueued_ms: Some(asked_ms),
+            enqueued_ms: Some(enqueued_at),
             ..one.file.clone()
         };
         let queues = queues.clone();
@@ -226,14 +226,14 @@ fn an_entry_that_is_put_again_is_written_and_carried_out_once() {
     // A new process cannot know that the entry is durable, so it rewrites it.
     assert_eq!(again(&pair.queues, 3), Ok(()));
     pair.site.world.kill(1);
-    let next = Running::start(&pair.site, &pair.outside, 3);
+    let next = TxnBroker::start(&pair.site, &pair.fakes, 3);
     let other = queues(&pair.site, 3, &next);
     assert_eq!(again(&other, 4), Ok(()));
     assert_eq!(pair.received()[0].file.enqueued_ms, Some(4));
 }
 
 #[test]
-fn a_new_coordinator_goes_on_where_the_old_one_was() {
+fn new_coordinator_resumes_pending_confirmations() {
     for cut in [false, true] {
         let (pair, next) = Pair::start(2);
         let received = pair.received();
@@ -243,9 +243,9 @@ fn a_new_coordinator_goes_on_where_the_old_one_was() {
         if cut {
             pair.site.volume.power_cut(5);
         }
-        let again = Running::start(&pair.site, &pair.outside, 3);
+        let again = TxnBroker::start(&pair.site, &pair.fakes, 3);
         let queues = queues(&pair.site, 3, &again);
-        *pair.outside.queue.lock() = Some(queues.clone());
+        *pair.fakes.queue.lock() = Some(queues.clone());
         for id in again.txns.unfinished() {
             let txns = again.txns.clone();
             let reconciled = pair
@@ -261,7 +261,7 @@ fn a_new_coordinator_goes_on_where_the_old_one_was() {
 }
 
 #[test]
-fn an_entry_that_is_missing_or_damaged_is_put_again() {
+fn missing_or_corrupt_entry_is_rewritten() {
     let (pair, next) = Pair::start(3);
     let [before] = &pair.received()[..] else {
         panic!("not one");
@@ -280,11 +280,11 @@ fn an_entry_that_is_missing_or_damaged_is_put_again() {
     assert_eq!(pair.received(), []);
     pair.settle();
     assert_eq!(pair.received().len(), 1);
-    let damage = pair.running.node.damage();
-    assert_eq!(damage[0].path, entry(1, 0).path().to_string());
-    assert!(damage[0].copy.is_some());
+    let corruption = pair.running.node.corrupt_files();
+    assert_eq!(corruption[0].path, entry(1, 0).path().to_string());
+    assert!(corruption[0].copy.is_some());
     // A done file counts only if both its name and its content match.
-    let wrong = Place::MarkerDone(BrokerId(1), ProducerId(1_000), ProducerEpoch(0), 1);
+    let wrong = StateFile::MarkerDone(BrokerId(1), ProducerId(1_000), ProducerEpoch(0), 1);
     let other = entry_bytes("tx-commit", (1000, 1), true, Some(2));
     pair.site.put(&wrong.path(), &other);
     pair.settle();
@@ -305,9 +305,9 @@ fn an_entry_that_is_missing_or_damaged_is_put_again() {
 }
 
 #[test]
-fn what_moved_goes_to_its_new_leader_before_the_old_entry_goes() {
+fn rerouted_entry_is_written_before_the_old_one_is_removed() {
     let (pair, next) = Pair::start(4);
-    pair.outside.moved.store(1, Ordering::Relaxed);
+    pair.fakes.moved.store(1, Ordering::Relaxed);
     pair.settle();
     assert_eq!(
         pair.names(),
@@ -345,7 +345,7 @@ fn an_entry_left_from_an_earlier_transaction_is_replaced() {
 }
 
 #[test]
-fn an_entry_of_another_transaction_is_in_the_way_and_is_not_replaced() {
+fn entry_of_another_transaction_blocks_and_is_not_replaced() {
     let (pair, next) = Pair::start(5);
     let received = pair.received();
     pair.done(&received[0]);
@@ -386,12 +386,12 @@ fn an_entry_of_another_transaction_is_in_the_way_and_is_not_replaced() {
 }
 
 #[test]
-fn an_entry_of_an_older_volume_is_removed_when_it_is_done() {
+fn entry_in_the_old_format_is_removed_when_done() {
     let (pair, _) = Pair::start(6);
     let received = pair.received();
     pair.done(&received[0]);
     let old = entry_bytes("x", (7, 2), false, None);
-    let place = Place::MarkerQueue(BrokerId(1), ProducerId(7), ProducerEpoch(2));
+    let place = StateFile::MarkerQueue(BrokerId(1), ProducerId(7), ProducerEpoch(2));
     pair.site.put(&place.path(), &old);
     let received = pair.received();
     assert_eq!(received[0].file.txn_seq, None);
@@ -400,10 +400,10 @@ fn an_entry_of_an_older_volume_is_removed_when_it_is_done() {
 }
 
 #[test]
-fn entries_that_wait_hold_no_others_up() {
+fn waiting_entries_do_not_starve_others() {
     let (pair, _) = Pair::start(7);
     for pid in 0..1_200 {
-        let place = Place::MarkerQueue(BrokerId(1), ProducerId(pid), ProducerEpoch(3));
+        let place = StateFile::MarkerQueue(BrokerId(1), ProducerId(pid), ProducerEpoch(3));
         let bytes = entry_bytes("x", (pid, 4), false, Some(1));
         pair.site.put(&place.path(), &bytes);
     }
@@ -417,7 +417,7 @@ fn entries_that_wait_hold_no_others_up() {
 }
 
 #[test]
-fn an_idle_queue_is_listed_afresh_in_one_of_five_polls() {
+fn idle_queue_bypasses_the_listing_cache_every_fifth_poll() {
     let (mut pair, _) = Pair::start(6);
     let env = pair.site.world.env(3);
     let staleness = Staleness {

@@ -6,10 +6,10 @@ use store_adapter::volume::memory::{StepFault, StepOutcome};
 use uuid::Uuid;
 
 use super::super::{ClusterNode, NameError, TOPIC_PARTITIONS_MAX, Topic, TopicError, TopicIndex};
-use super::world::{How, Interrupt, Site, World};
+use super::world::{Interrupt, InterruptMode, Site, World};
 use super::{create, delete, new_topic};
 use crate::volume::format::{Extra, TopicIdFile, TopicTombstone, decode};
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 fn names(topics: &TopicIndex) -> Vec<String> {
     topics.iter().map(|topic| topic.name.to_string()).collect()
@@ -27,7 +27,7 @@ fn run_create(
 }
 
 #[test]
-fn topics_come_and_go() {
+fn topics_are_created_and_deleted() {
     let world = World::new(1);
     let site = Site::new(&world);
     let node = site.start(0);
@@ -57,12 +57,13 @@ fn topics_come_and_go() {
     let files = site.files();
     let body: TopicIdFile = decode(&files["orders/.topic-id.json"]).unwrap();
     assert_eq!(body, TopicIdFile::tombstone(id));
-    let proof: TopicTombstone = decode(&files[Place::TopicDeleted(id).path().as_str()]).unwrap();
+    let proof: TopicTombstone =
+        decode(&files[StateFile::TopicDeleted(id).path().as_str()]).unwrap();
     assert_eq!((proof.topic_id, proof.name.as_str()), (id, "orders"));
 }
 
 #[test]
-fn a_name_that_comes_again_inherits_nothing() {
+fn recreated_topic_inherits_nothing() {
     let world = World::new(2);
     let site = Site::new(&world);
     let node = site.start(0);
@@ -85,12 +86,12 @@ fn a_name_that_comes_again_inherits_nothing() {
 }
 
 #[test]
-fn bad_requests_are_told_why() {
+fn invalid_requests_are_rejected_with_a_reason() {
     let world = World::new(3);
     let node = Site::new(&world).start(0);
     run_create(&world, &node, "a.b", 1).unwrap();
     let name = |name: &str| name.to_owned();
-    for (asked, partitions, error) in [
+    for (topic_name, partitions, error) in [
         ("", 1, TopicError::InvalidName(NameError::Empty)),
         ("..", 1, TopicError::InvalidName(NameError::Dots)),
         (
@@ -124,8 +125,11 @@ fn bad_requests_are_told_why() {
             },
         ),
     ] {
-        assert_eq!(node.check_topic(asked, partitions), Err(error.clone()));
-        assert_eq!(run_create(&world, &node, asked, partitions), Err(error));
+        assert_eq!(node.check_topic(topic_name, partitions), Err(error.clone()));
+        assert_eq!(
+            run_create(&world, &node, topic_name, partitions),
+            Err(error)
+        );
     }
     assert_eq!(names(&node.view().topics), ["a.b"]);
     // Once the other one is gone there is nothing to collide with.
@@ -135,16 +139,16 @@ fn bad_requests_are_told_why() {
 }
 
 #[test]
-fn of_concurrent_creations_of_a_name_one_wins() {
+fn one_of_several_concurrent_creations_succeeds() {
     let world = World::new(5);
     let node = Site::new(&world).start(0);
-    let asker = node.clone();
+    let caller = node.clone();
     let outcomes = world.run(async move {
-        let ask = |name: &str| {
-            let (node, new) = (asker.clone(), new_topic(name, 1));
+        let request = |name: &str| {
+            let (node, new) = (caller.clone(), new_topic(name, 1));
             async move { node.create_topic(new).await }
         };
-        tokio::join!(ask("t"), ask("t"), ask("u"), ask("t"))
+        tokio::join!(request("t"), request("t"), request("u"), request("t"))
     });
     let (a, b, c, d) = outcomes.unwrap();
     let won = [&a, &b, &d]
@@ -171,12 +175,12 @@ fn tombstones_are_kept_for_seven_days() {
     delete(&world, &node, topic.id).unwrap();
     let stop = |node: ClusterNode| world.run(async move { node.stop().await });
     stop(node).unwrap().unwrap();
-    let path = Place::TopicDeleted(topic.id).path();
+    let path = StateFile::TopicDeleted(topic.id).path();
     let age = |days: i64| {
         let tombstone = TopicTombstone {
             topic_id: topic.id,
             name: "orders".into(),
-            deleted_ms: site_ms(&world) - days * 86_400_000,
+            deleted_ms: now_ms(&world) - days * 86_400_000,
             extra: Extra::new(),
         };
         let bytes = crate::volume::format::encode(&tombstone).unwrap();
@@ -189,14 +193,14 @@ fn tombstones_are_kept_for_seven_days() {
     age(8);
     let node = site.start(2);
     assert!(!site.files().contains_key(path.as_str()));
-    assert!(node.view().topics.is_empty() && node.damage().is_empty());
+    assert!(node.view().topics.is_empty() && node.corrupt_files().is_empty());
     stop(node).unwrap().unwrap();
-    assert!(site.start(3).damage().is_empty());
+    assert!(site.start(3).corrupt_files().is_empty());
 }
 
 /// Transactions on the deleted topic complete only after the startup that removes the tombstone.
 #[test]
-fn a_tombstone_whose_time_is_over_is_a_proof_to_the_process_that_removes_it() {
+fn expired_tombstone_still_counts_in_the_process_that_removes_it() {
     let world = World::new(6);
     let site = Site::new(&world);
     let node = site.start(0);
@@ -208,11 +212,11 @@ fn a_tombstone_whose_time_is_over_is_a_proof_to_the_process_that_removes_it() {
         .run(async move { node.stop().await })
         .unwrap()
         .unwrap();
-    let path = Place::TopicDeleted(topic.id).path();
+    let path = StateFile::TopicDeleted(topic.id).path();
     let tombstone = TopicTombstone {
         topic_id: topic.id,
         name: "orders".into(),
-        deleted_ms: site_ms(&world) - 8 * 86_400_000,
+        deleted_ms: now_ms(&world) - 8 * 86_400_000,
         extra: Extra::new(),
     };
     let bytes = crate::volume::format::encode(&tombstone).unwrap();
@@ -223,12 +227,12 @@ fn a_tombstone_whose_time_is_over_is_a_proof_to_the_process_that_removes_it() {
     assert!(view.topics.is_deleted(topic.id) && !view.topics.is_deleted(again.id));
 }
 
-fn site_ms(world: &World) -> i64 {
+fn now_ms(world: &World) -> i64 {
     world.env(0).clock.wall_ms()
 }
 
 #[test]
-fn a_damaged_topic_is_answered_and_the_others_go_on() {
+fn corrupt_topic_is_reported_and_other_topics_work() {
     for (file, bytes) in [
         (".topic-id.json", &b"{\"topicId\""[..]),
         (".topic-id.json", b""),
@@ -248,9 +252,9 @@ fn a_damaged_topic_is_answered_and_the_others_go_on() {
         assert!(view.topics.is_damaged("bad") && !view.topics.is_damaged("good"));
         // The assignment is kept, so that no leader epoch decreases after a repair.
         assert!(view.assignment.leader("bad", 1).is_some());
-        let damage = node.damage();
-        assert_eq!(damage.len(), 1, "{damage:?}");
-        assert_eq!(damage[0].path, path.to_string());
+        let corruption = node.corrupt_files();
+        assert_eq!(corruption.len(), 1, "{corruption:?}");
+        assert_eq!(corruption[0].path, path.to_string());
         let name = "bad".to_owned();
         assert_eq!(
             run_create(&world, &node, "bad", 1),
@@ -262,7 +266,7 @@ fn a_damaged_topic_is_answered_and_the_others_go_on() {
 }
 
 #[test]
-fn a_lost_identity_of_an_assigned_topic_is_damage() {
+fn missing_id_file_of_an_assigned_topic_is_corruption() {
     let world = World::new(8);
     let site = Site::new(&world);
     let node = site.start(0);
@@ -272,7 +276,7 @@ fn a_lost_identity_of_an_assigned_topic_is_damage() {
     world
         .run(async move {
             use store_adapter::volume::Volume;
-            let path = Place::TopicId("bad".into()).path();
+            let path = StateFile::TopicId("bad".into()).path();
             volume.remove(&path).await.unwrap();
         })
         .unwrap();
@@ -281,14 +285,14 @@ fn a_lost_identity_of_an_assigned_topic_is_damage() {
 }
 
 #[test]
-fn a_copied_topic_directory_is_damage() {
+fn copied_topic_directory_is_corruption() {
     let world = World::new(9);
     let site = Site::new(&world);
     let node = site.start(0);
     create(&world, &node, "a").unwrap();
     world.kill(0);
     let bytes = site.files()["a/.topic-id.json"].clone().leak();
-    site.put(&Place::TopicId("b".into()).path(), bytes);
+    site.put(&StateFile::TopicId("b".into()).path(), bytes);
     let node = site.start(1);
     assert_eq!(names(&node.view().topics), ["a"]);
     assert!(node.view().topics.is_damaged("b"));
@@ -339,27 +343,27 @@ fn a_failed_step_leaves_all_or_nothing_and_is_recovered_from() {
         loop {
             let world = World::new(at);
             let site = Site::new(&world);
-            let hook = Interrupt::new(steps_of_start() + at, How::Once(outcome));
+            let hook = Interrupt::new(startup_steps() + at, InterruptMode::Once(outcome));
             let node = site.try_start(0, hook.clone()).unwrap().unwrap();
             let created = create(&world, &node, "t");
             failures.extend(created.as_ref().err().map(ToString::to_string));
-            world.pass(std::time::Duration::from_secs(3));
+            world.advance(std::time::Duration::from_secs(3));
             let id = node.view().topics.get("t").map(|topic| topic.id);
             if let Ok(topic) = &created {
                 assert_eq!(id, Some(topic.id));
             }
             let id = match id {
                 Some(id) => id,
-                None => insist(&world, &node, "t").id,
+                None => create_with_retry(&world, &node, "t").id,
             };
             let deleted = delete(&world, &node, id);
-            world.pass(std::time::Duration::from_secs(3));
+            world.advance(std::time::Duration::from_secs(3));
             if deleted.is_ok() {
                 assert!(node.view().topics.get("t").is_none());
             } else if node.view().topics.get("t").is_some() {
                 delete(&world, &node, id).unwrap();
             }
-            let next = insist(&world, &node, "t");
+            let next = create_with_retry(&world, &node, "t");
             assert_ne!(next.id, id);
             // Operations that the file server delayed must have no effect now.
             while !site.volume.late().is_empty() {
@@ -369,8 +373,12 @@ fn a_failed_step_leaves_all_or_nothing_and_is_recovered_from() {
             let again = site.start(1);
             assert_eq!(again.view().topics.get("t"), Some(&next));
             assert!(again.view().topics.is_deleted(id));
-            assert!(again.damage().is_empty(), "{:?}", again.damage());
-            if hook.steps() <= steps_of_start() + at {
+            assert!(
+                again.corrupt_files().is_empty(),
+                "{:?}",
+                again.corrupt_files()
+            );
+            if hook.steps() <= startup_steps() + at {
                 break;
             }
             at += 1;
@@ -381,16 +389,16 @@ fn a_failed_step_leaves_all_or_nothing_and_is_recovered_from() {
 }
 
 /// Creates a topic, and retries once if the first attempt failed without creating it.
-fn insist(world: &World, node: &ClusterNode, name: &str) -> Arc<Topic> {
+fn create_with_retry(world: &World, node: &ClusterNode, name: &str) -> Arc<Topic> {
     if let Ok(topic) = create(world, node, name) {
         return topic;
     }
-    world.pass(std::time::Duration::from_secs(3));
+    world.advance(std::time::Duration::from_secs(3));
     let found = node.view().topics.get(name).cloned();
     found.unwrap_or_else(|| create(world, node, name).unwrap())
 }
 
-fn steps_of_start() -> u64 {
+fn startup_steps() -> u64 {
     let site = Site::new(&World::new(0));
     let hook = Interrupt::none();
     let _node = site.try_start(0, hook.clone()).unwrap().unwrap();

@@ -15,94 +15,96 @@ use store_adapter::volume::{Volume as _, VolumePath};
 use uuid::Uuid;
 
 use super::super::ClusterNode;
-use super::world::{Group, How, Interrupt, Site, World, host};
+use super::world::{Interrupt, InterruptMode, ProcessId, Site, World, host};
 use crate::machine::group::offsets::TxnEnd;
 use crate::machine::txn::{
-    AddClass, Added, Dispatch, EndReply, EndTxn, EntryName, Fence, Groups, Home, InitProducerId,
-    Named, Session, Transition, TxnError, TxnState,
+    AddClass, Added, Destination, Dispatch, EndReply, EndTxn, EntryName, Fence, Groups,
+    InitProducerId, RequestedPartition, Session, Transition, TxnError, TxnState,
 };
 use crate::service::marker_queue::MarkerQueues;
 use crate::service::producer_ids::ProducerIdError;
 use crate::service::txns::{
-    Done, FenceSink, GroupDecisions, HistorySink, Homes, MarkerQueue, MarkerSink, PortError,
+    Done, FenceSink, GroupDecisions, HistorySink, MarkerQueue, MarkerSink, OwnerLookup, PortError,
     ProducerIdSource, SlotFiles, SlotState, TxnConfig, TxnPorts, Txns,
 };
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{MarkerQueueFile, TxnSlotFile, decode};
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 /// The outcome and epoch of each marker, by producer ID and transaction number.
 type Markers = BTreeMap<(i64, u64), BTreeSet<(bool, i16)>>;
 
 /// Fakes of the coordinator's ports. Their state survives broker restarts.
 #[derive(Debug, Default)]
-pub(super) struct Outside {
+pub(super) struct FakePorts {
     next_id: AtomicI64,
     markers: Mutex<Markers>,
     groups: Mutex<BTreeMap<(i64, u64), BTreeSet<bool>>>,
     pub(super) fences: Mutex<BTreeMap<i64, i16>>,
     pub(super) queued: Mutex<Vec<(BrokerId, MarkerQueueFile)>>,
     history: Mutex<Vec<(String, TxnState, TxnState, &'static str)>>,
-    pub(super) no_markers: AtomicBool,
+    pub(super) markers_fail: AtomicBool,
     /// Writes to this broker's queue fail.
-    pub(super) shut: Mutex<Option<BrokerId>>,
+    pub(super) failing_queue: Mutex<Option<BrokerId>>,
     /// The ID of a topic that counts as deleted.
-    pub(super) gone: Mutex<Option<Uuid>>,
+    pub(super) deleted_topic: Mutex<Option<Uuid>>,
     pub(super) remote: AtomicBool,
     /// Remote partitions are led by the broker with this ID plus one.
     pub(super) moved: AtomicI64,
     /// If set, entries go to these real queues instead of `queued`.
     pub(super) queue: Mutex<Option<MarkerQueues>>,
     /// The leader of each partition, with -1 for the group. Without an entry, `remote` decides.
-    pub(super) led: Mutex<BTreeMap<i32, BrokerId>>,
+    pub(super) leaders: Mutex<BTreeMap<i32, BrokerId>>,
     /// The number of marker writes that will still fail.
-    pub(super) failing: AtomicI64,
+    pub(super) marker_failures: AtomicI64,
     /// The number of fence publications that will still fail.
-    pub(super) failing_fences: AtomicI64,
+    pub(super) fence_failures: AtomicI64,
     /// The fence sink reports that it is not ready.
-    pub(super) unready: AtomicBool,
+    pub(super) fencing_unavailable: AtomicBool,
     /// Marker writes never complete.
-    pub(super) hangs: AtomicBool,
+    pub(super) markers_hang: AtomicBool,
 }
 
-impl ProducerIdSource for Outside {
+impl ProducerIdSource for FakePorts {
     fn next_id(&self) -> BoxFuture<'_, Result<ProducerId, ProducerIdError>> {
         let id = ProducerId(1_000 + self.next_id.fetch_add(1, Ordering::Relaxed));
         Box::pin(std::future::ready(Ok(id)))
     }
 }
 
-impl Homes for Outside {
-    fn partition(&self, _: &str, topic: Option<Uuid>, number: i32) -> Home {
-        if topic.is_some() && *self.gone.lock() == topic {
-            return Home::Deleted;
+impl OwnerLookup for FakePorts {
+    fn partition(&self, _: &str, topic: Option<Uuid>, number: i32) -> Destination {
+        if topic.is_some() && *self.deleted_topic.lock() == topic {
+            return Destination::Deleted;
         }
-        if let Some(leader) = self.led.lock().get(&number) {
-            return Home::Broker(*leader);
+        if let Some(leader) = self.leaders.lock().get(&number) {
+            return Destination::Broker(*leader);
         }
         if self.remote.load(Ordering::Relaxed) {
             let moved = self.moved.load(Ordering::Relaxed);
-            Home::Broker(BrokerId(1 + i32::try_from(moved).unwrap()))
+            Destination::Broker(BrokerId(1 + i32::try_from(moved).unwrap()))
         } else {
-            Home::Here
+            Destination::Here
         }
     }
 
-    fn group(&self, _: &str) -> Home {
-        let led = self.led.lock();
-        led.get(&-1)
-            .map_or(Home::Here, |leader| Home::Broker(*leader))
+    fn group(&self, _: &str) -> Destination {
+        let leaders = self.leaders.lock();
+        leaders
+            .get(&-1)
+            .map_or(Destination::Here, |leader| Destination::Broker(*leader))
     }
 }
 
-impl MarkerSink for Outside {
+impl MarkerSink for FakePorts {
     fn write(&self, order: Dispatch, _: i32) -> Done<'_> {
-        if self.hangs.load(Ordering::Relaxed) {
+        if self.markers_hang.load(Ordering::Relaxed) {
             return Box::pin(std::future::pending());
         }
-        let left = self.failing.load(Ordering::Relaxed);
-        if left > 0 || self.no_markers.load(Ordering::Relaxed) {
-            self.failing.store((left - 1).max(0), Ordering::Relaxed);
+        let left = self.marker_failures.load(Ordering::Relaxed);
+        if left > 0 || self.markers_fail.load(Ordering::Relaxed) {
+            self.marker_failures
+                .store((left - 1).max(0), Ordering::Relaxed);
             let error = PortError("no marker can be written".to_owned());
             return Box::pin(std::future::ready(Err(error)));
         }
@@ -113,7 +115,7 @@ impl MarkerSink for Outside {
     }
 }
 
-impl GroupDecisions for Outside {
+impl GroupDecisions for FakePorts {
     fn decide(&self, _: Groups, end: TxnEnd) -> Done<'_> {
         let mut groups = self.groups.lock();
         let number = (end.producer_id.0, end.number.txn_seq);
@@ -122,9 +124,9 @@ impl GroupDecisions for Outside {
     }
 }
 
-impl FenceSink for Outside {
+impl FenceSink for FakePorts {
     fn ready(&self) -> Done<'_> {
-        let ready = if self.unready.load(Ordering::Relaxed) {
+        let ready = if self.fencing_unavailable.load(Ordering::Relaxed) {
             Err(PortError("no fence can be published".to_owned()))
         } else {
             Ok(())
@@ -133,9 +135,9 @@ impl FenceSink for Outside {
     }
 
     fn publish(&self, fences: Vec<Fence>) -> Done<'_> {
-        let left = self.failing_fences.load(Ordering::Relaxed);
+        let left = self.fence_failures.load(Ordering::Relaxed);
         if left > 0 {
-            self.failing_fences.store(left - 1, Ordering::Relaxed);
+            self.fence_failures.store(left - 1, Ordering::Relaxed);
             let error = PortError("no fence can be published".to_owned());
             return Box::pin(std::future::ready(Err(error)));
         }
@@ -148,14 +150,14 @@ impl FenceSink for Outside {
     }
 }
 
-impl MarkerQueue for Outside {
+impl MarkerQueue for FakePorts {
     fn enqueue(
         &self,
         to: BrokerId,
         record_epoch: ProducerEpoch,
         entry: MarkerQueueFile,
     ) -> Done<'_> {
-        if *self.shut.lock() == Some(to) {
+        if *self.failing_queue.lock() == Some(to) {
             let error = PortError("its queue takes nothing".to_owned());
             return Box::pin(std::future::ready(Err(error)));
         }
@@ -167,7 +169,7 @@ impl MarkerQueue for Outside {
     }
 }
 
-impl HistorySink for Outside {
+impl HistorySink for FakePorts {
     fn record(&self, _: u32, id: &str, at: &Transition) {
         let line = (id.to_owned(), at.from, at.to, at.cause.name());
         self.history.lock().push(line);
@@ -176,7 +178,7 @@ impl HistorySink for Outside {
 
 /// A broker with its transaction coordinator.
 #[derive(Debug, Clone)]
-pub(super) struct Running {
+pub(super) struct TxnBroker {
     world: World,
     pub(super) node: ClusterNode,
     pub(super) txns: Txns,
@@ -189,38 +191,40 @@ pub(super) fn slot_of(id: &str) -> u32 {
 /// Two ids of different slots, and one that shares the slot of the first.
 pub(super) fn ids() -> [String; 3] {
     let first = "tx-commit".to_owned();
-    let shares = (0..).map(|n| format!("tx-{n}"));
-    let third = shares.into_iter().find(|id| slot_of(id) == slot_of(&first));
+    let candidates = (0..).map(|n| format!("tx-{n}"));
+    let third = candidates
+        .into_iter()
+        .find(|id| slot_of(id) == slot_of(&first));
     [first, "tx-abort".to_owned(), third.unwrap()]
 }
 
-impl Running {
+impl TxnBroker {
     pub(super) fn try_start(
         site: &Site,
-        outside: &Arc<Outside>,
-        process: Group,
+        fakes: &Arc<FakePorts>,
+        process: ProcessId,
         hook: Arc<Interrupt>,
     ) -> Option<Self> {
         let node = site.try_start(process, hook)?.ok()?;
-        let running = Self::serve(site, outside, node, process);
+        let running = Self::serve(site, fakes, node, process);
         running.ready().then_some(running)
     }
 
     /// Starts the transaction coordinator, with its tasks in `process`.
     pub(super) fn serve(
         site: &Site,
-        outside: &Arc<Outside>,
+        fakes: &Arc<FakePorts>,
         node: ClusterNode,
-        process: Group,
+        process: ProcessId,
     ) -> Self {
         let ports = TxnPorts {
-            ids: outside.clone(),
-            homes: outside.clone(),
-            markers: outside.clone(),
-            groups: outside.clone(),
-            fences: outside.clone(),
-            queue: outside.clone(),
-            history: outside.clone(),
+            ids: fakes.clone(),
+            homes: fakes.clone(),
+            markers: fakes.clone(),
+            groups: fakes.clone(),
+            fences: fakes.clone(),
+            queue: fakes.clone(),
+            history: fakes.clone(),
         };
         let used: BTreeSet<u32> = ids().iter().map(|id| slot_of(id)).collect();
         let mut slots = node.txn_slots();
@@ -234,8 +238,8 @@ impl Running {
         Self { world, node, txns }
     }
 
-    pub(super) fn start(site: &Site, outside: &Arc<Outside>, process: Group) -> Self {
-        Self::try_start(site, outside, process, Interrupt::none()).unwrap()
+    pub(super) fn start(site: &Site, fakes: &Arc<FakePorts>, process: ProcessId) -> Self {
+        Self::try_start(site, fakes, process, Interrupt::none()).unwrap()
     }
 
     /// Waits until every slot is loaded. Returns `false` on timeout.
@@ -244,7 +248,7 @@ impl Running {
             if self.txns.slots_loading() == 0 {
                 return true;
             }
-            let clock = self.world.env(Group::MAX).clock;
+            let clock = self.world.env(ProcessId::MAX).clock;
             let sleep = clock.sleep(Duration::from_millis(100));
             if self.world.run(sleep).is_none() {
                 return false;
@@ -280,12 +284,12 @@ impl Running {
         partitions: &[i32],
     ) -> Option<Result<Added, TxnError>> {
         let (txns, id) = (self.txns.clone(), id.to_owned());
-        let named = partitions.iter().map(|partition| Named {
+        let named = partitions.iter().map(|partition| RequestedPartition {
             topic: "a".into(),
             topic_id: Some(Uuid::from_u128(7)),
             partition: *partition,
         });
-        let named: Vec<Named> = named.collect();
+        let named: Vec<RequestedPartition> = named.collect();
         self.world.run(async move {
             let group: Arc<str> = "g".into();
             let class = AddClass::Client(3);
@@ -341,7 +345,7 @@ pub(super) fn session(pid: i64, epoch: i16) -> Session {
 }
 
 pub(super) fn path(id: &str) -> VolumePath {
-    Place::TxnSlot(slot_of(id)).path()
+    StateFile::TxnSlot(slot_of(id)).path()
 }
 
 pub(super) fn site(seed: u64) -> Site {
@@ -355,22 +359,22 @@ pub(super) fn site(seed: u64) -> Site {
 }
 
 #[test]
-fn a_transaction_outlives_restarts() {
+fn transaction_survives_restarts() {
     let site = site(1);
-    let outside = Arc::new(Outside::default());
+    let fakes = Arc::new(FakePorts::default());
     let [id, ..] = ids();
-    let first = Running::start(&site, &outside, 1);
+    let first = TxnBroker::start(&site, &fakes, 1);
     let begun = first.init(&id).unwrap().unwrap();
     assert_eq!(begun, session(1_000, 0));
     assert_eq!(first.add(&id, begun), Some(Ok(Added::InTxn(1))));
     site.world.kill(1);
     site.volume.power_cut(3);
-    let second = Running::start(&site, &outside, 2);
+    let second = TxnBroker::start(&site, &fakes, 2);
     assert_eq!(second.state(&id), (TxnState::Ongoing, begun, 1));
     let ended = second.end(&id, begun, true).unwrap().unwrap();
     assert_eq!(ended, Some(session(1_000, 1)));
-    assert_eq!(outside.markers.lock()[&(1_000, 1)], [(true, 1)].into());
-    assert_eq!(outside.groups.lock()[&(1_000, 1)], [true].into());
+    assert_eq!(fakes.markers.lock()[&(1_000, 1)], [(true, 1)].into());
+    assert_eq!(fakes.groups.lock()[&(1_000, 1)], [true].into());
     assert_eq!(second.end(&id, begun, true).unwrap(), Ok(ended));
     assert_eq!(
         second.end(&id, begun, false).unwrap(),
@@ -378,16 +382,16 @@ fn a_transaction_outlives_restarts() {
     );
     // The complete state is written by the next pass. Until then it is derived.
     site.world.kill(2);
-    let third = Running::start(&site, &outside, 3);
+    let third = TxnBroker::start(&site, &fakes, 3);
     assert_eq!(third.state(&id).0, TxnState::PrepareCommit);
     third.reconcile();
-    site.world.pass(Duration::from_secs(1));
+    site.world.advance(Duration::from_secs(1));
     site.world.kill(3);
-    let fourth = Running::start(&site, &outside, 4);
-    let is = fourth.state(&id);
-    assert_eq!(is, (TxnState::CompleteCommit, session(1_000, 1), 1));
-    assert_eq!(outside.markers.lock()[&(1_000, 1)], [(true, 1)].into());
-    let lines = outside.history.lock().clone();
+    let fourth = TxnBroker::start(&site, &fakes, 4);
+    let actual = fourth.state(&id);
+    assert_eq!(actual, (TxnState::CompleteCommit, session(1_000, 1), 1));
+    assert_eq!(fakes.markers.lock()[&(1_000, 1)], [(true, 1)].into());
+    let lines = fakes.history.lock().clone();
     let causes: Vec<&str> = lines.iter().map(|line| line.3).collect();
     let client = ["client"; 4];
     assert_eq!(causes, [&client[..], &["finished"; 2]].concat());
@@ -396,9 +400,9 @@ fn a_transaction_outlives_restarts() {
 #[test]
 fn an_abort_never_hits_the_next_transaction_of_a_session() {
     let site = site(6);
-    let outside = Arc::new(Outside::default());
+    let fakes = Arc::new(FakePorts::default());
     let [id, ..] = ids();
-    let running = Running::start(&site, &outside, 1);
+    let running = TxnBroker::start(&site, &fakes, 1);
     let begun = running.init(&id).unwrap().unwrap();
     running.add(&id, begun).unwrap().unwrap();
     let commit = EndTxn {
@@ -407,14 +411,14 @@ fn an_abort_never_hits_the_next_transaction_of_a_session() {
         commit: true,
         client: None,
     };
-    let (txns, of) = (running.txns.clone(), id.clone());
-    let ended = async move { txns.end_txn(&of, &commit).await };
+    let (txns, txn_id) = (running.txns.clone(), id.clone());
+    let ended = async move { txns.end_txn(&txn_id, &commit).await };
     assert_eq!(running.world.run(ended).unwrap(), Ok(None));
     running.add(&id, begun).unwrap().unwrap();
     let abort = |txn_seq: u64| {
         let (txns, id) = (running.txns.clone(), id.clone());
-        let asked = async move { txns.abort(&id, Some(begun), Some(txn_seq)).await };
-        running.world.run(asked).unwrap()
+        let aborting = async move { txns.abort(&id, Some(begun), Some(txn_seq)).await };
+        running.world.run(aborting).unwrap()
     };
     // The epoch is the same, so only the transaction number distinguishes the two.
     assert_eq!(abort(1), Err(TxnError::InvalidTxnState));
@@ -424,34 +428,34 @@ fn an_abort_never_hits_the_next_transaction_of_a_session() {
 }
 
 #[test]
-fn an_administrator_aborts_what_was_looked_at_and_sees_every_id() {
+fn admin_abort_checks_the_session_and_visit_lists_every_id() {
     let site = site(5);
-    let outside = Arc::new(Outside::default());
+    let fakes = Arc::new(FakePorts::default());
     let [id, other, ..] = ids();
-    let running = Running::start(&site, &outside, 1);
+    let running = TxnBroker::start(&site, &fakes, 1);
     let begun = running.init(&id).unwrap().unwrap();
     running.add(&id, begun).unwrap().unwrap();
     running.init(&other).unwrap().unwrap();
     let abort = |expected: Option<Session>| {
         let (txns, id) = (running.txns.clone(), id.clone());
-        let asked = async move { txns.abort(&id, expected, None).await };
-        running.world.run(asked).unwrap()
+        let aborting = async move { txns.abort(&id, expected, None).await };
+        running.world.run(aborting).unwrap()
     };
     let wrong = [
         (session(1_000, 3), TxnError::ProducerFenced),
         (session(9, 0), TxnError::InvalidProducerIdMapping),
     ];
-    for (looked_at, refused) in wrong {
-        assert_eq!(abort(Some(looked_at)), Err(refused));
+    for (expected_session, rejected) in wrong {
+        assert_eq!(abort(Some(expected_session)), Err(rejected));
     }
     assert_eq!(running.state(&id).0, TxnState::Ongoing);
     assert_eq!(abort(Some(begun)), Ok(()));
-    assert_eq!(outside.markers.lock()[&(1_000, 1)], [(false, 1)].into());
-    assert_eq!(outside.fences.lock()[&1_000], 1);
+    assert_eq!(fakes.markers.lock()[&(1_000, 1)], [(false, 1)].into());
+    assert_eq!(fakes.fences.lock()[&1_000], 1);
     let late = running.end(&id, begun, true).unwrap();
     assert_eq!(late, Err(TxnError::InvalidTxnState));
     assert_eq!(abort(None), Err(TxnError::InvalidTxnState));
-    let causes: Vec<_> = outside.history.lock().iter().map(|line| line.3).collect();
+    let causes: Vec<_> = fakes.history.lock().iter().map(|line| line.3).collect();
     assert!(causes.contains(&"admin"), "{causes:?}");
     let mut seen = BTreeSet::new();
     let gaps = running.txns.visit(&mut |id, entry| {
@@ -465,24 +469,24 @@ fn an_administrator_aborts_what_was_looked_at_and_sees_every_id() {
 }
 
 #[test]
-fn a_new_session_ends_the_one_before() {
+fn init_producer_id_aborts_and_fences_the_previous_session() {
     let site = site(2);
-    let outside = Arc::new(Outside::default());
+    let fakes = Arc::new(FakePorts::default());
     let [id, ..] = ids();
-    let running = Running::start(&site, &outside, 1);
+    let running = TxnBroker::start(&site, &fakes, 1);
     let old = running.init(&id).unwrap().unwrap();
     running.add(&id, old).unwrap().unwrap();
-    outside.no_markers.store(true, Ordering::Relaxed);
+    fakes.markers_fail.store(true, Ordering::Relaxed);
     assert_eq!(
         running.init(&id).unwrap(),
         Err(TxnError::ConcurrentTransactions)
     );
-    assert_eq!(outside.fences.lock()[&1_000], 1);
+    assert_eq!(fakes.fences.lock()[&1_000], 1);
     let late = running.end(&id, old, true).unwrap();
     assert_eq!(late, Err(TxnError::ConcurrentTransactions));
-    outside.no_markers.store(false, Ordering::Relaxed);
+    fakes.markers_fail.store(false, Ordering::Relaxed);
     running.reconcile();
-    assert_eq!(outside.markers.lock()[&(1_000, 1)], [(false, 1)].into());
+    assert_eq!(fakes.markers.lock()[&(1_000, 1)], [(false, 1)].into());
     assert_eq!(running.init(&id).unwrap(), Ok(session(1_000, 2)));
     assert_eq!(
         running.add(&id, old).unwrap(),
@@ -495,70 +499,71 @@ fn a_new_session_ends_the_one_before() {
 }
 
 #[test]
-fn a_decision_that_takes_too_long_stays_and_is_finished() {
+fn timed_out_end_txn_keeps_its_decision_and_completes_later() {
     let site = site(3);
-    let outside = Arc::new(Outside::default());
+    let fakes = Arc::new(FakePorts::default());
     let [id, ..] = ids();
-    let running = Running::start(&site, &outside, 1);
+    let running = TxnBroker::start(&site, &fakes, 1);
     let begun = running.init(&id).unwrap().unwrap();
     running.add(&id, begun).unwrap().unwrap();
-    outside.no_markers.store(true, Ordering::Relaxed);
+    fakes.markers_fail.store(true, Ordering::Relaxed);
     for _ in 0..2 {
         let late = running.end(&id, begun, true).unwrap();
         assert_eq!(late, Err(TxnError::CoordinatorNotAvailable));
     }
     assert_eq!(running.state(&id).0, TxnState::PrepareCommit);
     assert_eq!(running.txns.unfinished(), [Arc::from(id.as_str())]);
-    outside.no_markers.store(false, Ordering::Relaxed);
+    fakes.markers_fail.store(false, Ordering::Relaxed);
     running.reconcile();
     let ended = running.end(&id, begun, true).unwrap();
     assert_eq!(ended, Ok(Some(session(1_000, 1))));
 }
 
 #[test]
-fn what_fails_for_a_moment_is_tried_again_while_the_client_waits() {
+fn transient_marker_failure_is_retried_while_the_client_waits() {
     let site = site(10);
-    let outside = Arc::new(Outside::default());
+    let fakes = Arc::new(FakePorts::default());
     let [id, ..] = ids();
-    let running = Running::start(&site, &outside, 1);
+    let running = TxnBroker::start(&site, &fakes, 1);
     let begun = running.init(&id).unwrap().unwrap();
     running.add(&id, begun).unwrap().unwrap();
-    outside.failing.store(5, Ordering::Relaxed);
+    fakes.marker_failures.store(5, Ordering::Relaxed);
     let ended = running.end(&id, begun, true).unwrap();
     assert_eq!(ended, Ok(Some(session(1_000, 1))));
-    assert_eq!(outside.markers.lock()[&(1_000, 1)], [(true, 1)].into());
+    assert_eq!(fakes.markers.lock()[&(1_000, 1)], [(true, 1)].into());
     // A lasting failure is left to the reconcile pass.
     let next = session(1_000, 1);
     running.add(&id, next).unwrap().unwrap();
-    outside.no_markers.store(true, Ordering::Relaxed);
+    fakes.markers_fail.store(true, Ordering::Relaxed);
     let late = running.end(&id, next, true).unwrap();
     assert_eq!(late, Err(TxnError::CoordinatorNotAvailable));
-    site.world.pass(Duration::from_secs(20));
-    outside.no_markers.store(false, Ordering::Relaxed);
-    site.world.pass(Duration::from_secs(20));
+    site.world.advance(Duration::from_secs(20));
+    fakes.markers_fail.store(false, Ordering::Relaxed);
+    site.world.advance(Duration::from_secs(20));
     assert_eq!(running.state(&id).0, TxnState::PrepareCommit);
     running.reconcile();
     assert_eq!(running.state(&id).0, TxnState::CompleteCommit);
 }
 
 #[test]
-fn a_transaction_ends_however_full_its_slot_is() {
+fn transaction_can_end_in_a_full_slot() {
     let site = site(12);
-    let outside = Arc::new(Outside::default());
-    let [id, _, shares] = ids();
-    let running = Running::start(&site, &outside, 1);
+    let fakes = Arc::new(FakePorts::default());
+    let [id, _, same_slot_id] = ids();
+    let running = TxnBroker::start(&site, &fakes, 1);
     let begun = running.init(&id).unwrap().unwrap();
     // Each character takes six bytes in the file, and each name is stored twice.
-    let named = (0..100).map(|number| Named {
+    let named = (0..100).map(|number| RequestedPartition {
         topic: format!("{number}-{}", "\u{1}".repeat(15 << 10)).into(),
         topic_id: Some(Uuid::from_u128(number)),
         partition: 0,
     });
-    let (txns, named): (_, Vec<Named>) = (running.txns.clone(), named.collect());
-    let (of, class) = (id.clone(), AddClass::Client(3));
-    let added = site
-        .world
-        .run(async move { txns.add_partitions(&of, begun, &named, class, None).await });
+    let (txns, named): (_, Vec<RequestedPartition>) = (running.txns.clone(), named.collect());
+    let (txn_id, class) = (id.clone(), AddClass::Client(3));
+    let added = site.world.run(async move {
+        txns.add_partitions(&txn_id, begun, &named, class, None)
+            .await
+    });
     assert_eq!(added, Some(Ok(Added::InTxn(1))));
     // Nothing more fits.
     let full = Some(Err(TxnError::CoordinatorNotAvailable));
@@ -567,50 +572,50 @@ fn a_transaction_ends_however_full_its_slot_is() {
     assert_eq!(ended, Ok(Some(session(1_000, 1))));
     // Ending the transaction frees space in the slot.
     running.reconcile();
-    running.init(&shares).unwrap().unwrap();
+    running.init(&same_slot_id).unwrap().unwrap();
     let next = running.init(&id).unwrap().unwrap();
     assert_eq!(running.add(&id, next), Some(Ok(Added::InTxn(2))));
 }
 
 #[test]
-fn a_pass_that_is_dropped_leaves_the_decision_to_the_next() {
+fn cancelled_reconcile_leaves_the_decision_to_the_next_pass() {
     let site = site(11);
-    let outside = Arc::new(Outside::default());
+    let fakes = Arc::new(FakePorts::default());
     let [id, ..] = ids();
-    let running = Running::start(&site, &outside, 1);
+    let running = TxnBroker::start(&site, &fakes, 1);
     let begun = running.init(&id).unwrap().unwrap();
     running.add(&id, begun).unwrap().unwrap();
-    outside.no_markers.store(true, Ordering::Relaxed);
+    fakes.markers_fail.store(true, Ordering::Relaxed);
     running.end(&id, begun, true).unwrap().unwrap_err();
-    site.world.pass(Duration::from_secs(20));
-    outside.hangs.store(true, Ordering::Relaxed);
-    let (txns, of) = (running.txns.clone(), id.clone());
+    site.world.advance(Duration::from_secs(20));
+    fakes.markers_hang.store(true, Ordering::Relaxed);
+    let (txns, txn_id) = (running.txns.clone(), id.clone());
     let late = site.world.env(0).clock.sleep(Duration::from_secs(1));
     let dropped = site.world.run(async move {
         tokio::select! {
             biased;
-            outcome = txns.reconcile(&of) => Some(outcome),
+            outcome = txns.reconcile(&txn_id) => Some(outcome),
             () = late => None,
         }
     });
     assert_eq!(dropped, Some(None));
-    outside.hangs.store(false, Ordering::Relaxed);
-    outside.no_markers.store(false, Ordering::Relaxed);
+    fakes.markers_hang.store(false, Ordering::Relaxed);
+    fakes.markers_fail.store(false, Ordering::Relaxed);
     running.reconcile();
     assert_eq!(running.state(&id).0, TxnState::CompleteCommit);
 }
 
 #[test]
-fn time_outs_and_expiry() {
+fn transactions_time_out_and_ids_expire() {
     let site = site(4);
-    let outside = Arc::new(Outside::default());
+    let fakes = Arc::new(FakePorts::default());
     let [id, ..] = ids();
-    let running = Running::start(&site, &outside, 1);
+    let running = TxnBroker::start(&site, &fakes, 1);
     let begun = running.init(&id).unwrap().unwrap();
     running.add(&id, begun).unwrap().unwrap();
     let now = || running.world.env(0).clock.wall_ms();
     assert!(running.txns.overdue(now()).is_empty());
-    site.world.pass(Duration::from_secs(61));
+    site.world.advance(Duration::from_secs(61));
     assert_eq!(running.txns.overdue(now()), [Arc::from(id.as_str())]);
     let (txns, reaped) = (running.txns.clone(), id.clone());
     let reaped = site.world.run(async move { txns.reap(&reaped).await });
@@ -620,23 +625,23 @@ fn time_outs_and_expiry() {
     let reaped = site.world.run(async move { txns.reap(&ended).await });
     assert_eq!(reaped, Some(Ok(false)));
     assert_eq!(running.state(&id).0, TxnState::CompleteAbort);
-    assert_eq!(outside.fences.lock()[&1_000], 1);
+    assert_eq!(fakes.fences.lock()[&1_000], 1);
     let week = 7 * 24 * 3_600_000;
     assert!(running.txns.expired(now()).is_empty());
     assert_eq!(running.txns.expired(now() + week).len(), 1);
 }
 
 #[test]
-fn what_is_queued_elsewhere_gates_the_next_transaction() {
+fn unconfirmed_queue_entry_blocks_the_next_transaction() {
     let site = site(5);
-    let outside = Arc::new(Outside::default());
-    outside.remote.store(true, Ordering::Relaxed);
+    let fakes = Arc::new(FakePorts::default());
+    fakes.remote.store(true, Ordering::Relaxed);
     let [id, ..] = ids();
-    let running = Running::start(&site, &outside, 1);
+    let running = TxnBroker::start(&site, &fakes, 1);
     let begun = running.init(&id).unwrap().unwrap();
     running.add(&id, begun).unwrap().unwrap();
     let next = running.end(&id, begun, true).unwrap().unwrap().unwrap();
-    let queued = outside.queued.lock().clone();
+    let queued = fakes.queued.lock().clone();
     assert_eq!(queued.len(), 1);
     let (to, entry) = &queued[0];
     assert_eq!(
@@ -647,22 +652,22 @@ fn what_is_queued_elsewhere_gates_the_next_transaction() {
     let gated = Err(TxnError::ConcurrentTransactions);
     assert_eq!(running.add(&id, next).unwrap(), gated);
     running.reconcile();
-    site.world.pass(Duration::from_secs(1));
+    site.world.advance(Duration::from_secs(1));
     site.world.kill(1);
     // A new coordinator reads the pending entry from the slot's file.
-    let again = Running::start(&site, &outside, 2);
+    let again = TxnBroker::start(&site, &fakes, 2);
     assert_eq!(again.add(&id, next).unwrap(), gated);
     assert_eq!(again.txns.owed().len(), 1);
-    let (txns, of) = (again.txns.clone(), id.clone());
-    let what = entry.asked();
+    let (txns, txn_id) = (again.txns.clone(), id.clone());
+    let targets = entry.pending_work();
     let confirmed = site.world.run(async move {
         let done = EntryName {
             broker: BrokerId(1),
             pid: ProducerId(1_000),
             record_epoch: ProducerEpoch(0),
         };
-        let other = txns.confirm(&of, &done, 2, &what).await;
-        (other, txns.confirm(&of, &done, 1, &what).await)
+        let other = txns.confirm(&txn_id, &done, 2, &targets).await;
+        (other, txns.confirm(&txn_id, &done, 1, &targets).await)
     });
     assert_eq!(confirmed, Some((Ok(false), Ok(true))));
     assert_eq!(again.add(&id, next).unwrap(), Ok(Added::InTxn(2)));
@@ -670,32 +675,32 @@ fn what_is_queued_elsewhere_gates_the_next_transaction() {
 
 /// A client's knowledge of its transactional ID.
 #[derive(Debug, Clone, Default)]
-struct Told {
+struct ClientView {
     session: Option<Session>,
     /// The outcome of the last transaction, if it was acknowledged.
     ended: Option<bool>,
     /// The outcome requested by an EndTxn that got no response.
-    asked: Option<bool>,
+    in_doubt: Option<bool>,
 }
 
 /// Runs two transactions for each ID. Returns `None` if the broker hangs.
-fn live(running: &Running, told: &mut BTreeMap<String, Told>) -> Option<()> {
+fn run_workload(running: &TxnBroker, observed: &mut BTreeMap<String, ClientView>) -> Option<()> {
     for commit in [true, false] {
         for id in ids() {
-            let mut at = match told.get(&id).and_then(|told| told.session) {
+            let mut at = match observed.get(&id).and_then(|observed| observed.session) {
                 Some(at) => at,
                 None => running.init(&id)?.unwrap(),
             };
-            let entry = told.entry(id.clone()).or_default();
+            let entry = observed.entry(id.clone()).or_default();
             entry.session = Some(at);
             entry.ended = None;
             running.add(&id, at)?.unwrap();
-            entry.asked = Some(commit);
+            entry.in_doubt = Some(commit);
             at = running.end(&id, at, commit)?.unwrap().unwrap();
-            *entry = Told {
+            *entry = ClientView {
                 session: Some(at),
                 ended: Some(commit),
-                asked: None,
+                in_doubt: None,
             };
         }
     }
@@ -703,25 +708,32 @@ fn live(running: &Running, told: &mut BTreeMap<String, Told>) -> Option<()> {
 }
 
 /// Checks the recovered state against the responses that clients received.
-fn check(running: &Running, outside: &Outside, told: &BTreeMap<String, Told>, step: u64) {
-    for (id, told) in told {
-        let Some(was) = told.session else { continue };
-        let (state, is, txn_seq) = running.state(id);
+fn check(
+    running: &TxnBroker,
+    fakes: &FakePorts,
+    observed: &BTreeMap<String, ClientView>,
+    step: u64,
+) {
+    for (id, observed) in observed {
+        let Some(acked) = observed.session else {
+            continue;
+        };
+        let (state, actual, txn_seq) = running.state(id);
         assert!(
-            is.epoch >= was.epoch && is.pid == was.pid,
-            "step {step}: {id} {is:?} {told:?}"
+            actual.epoch >= acked.epoch && actual.pid == acked.pid,
+            "step {step}: {id} {actual:?} {observed:?}"
         );
         let direction = state.prepared().or(state.completed());
-        if let Some(ended) = told.ended {
-            assert_eq!(direction, Some(ended), "step {step}: {id} {told:?}");
-        } else if let (Some(found), Some(asked)) = (direction, told.asked)
-            && is.epoch > was.epoch
+        if let Some(ended) = observed.ended {
+            assert_eq!(direction, Some(ended), "step {step}: {id} {observed:?}");
+        } else if let (Some(found), Some(requested)) = (direction, observed.in_doubt)
+            && actual.epoch > acked.epoch
         {
-            assert_eq!(found, asked, "step {step}: {id}");
+            assert_eq!(found, requested, "step {step}: {id}");
         }
         for seq in 1..=txn_seq {
-            let markers = outside.markers.lock();
-            let written = markers.get(&(is.pid.0, seq)).map_or(0, BTreeSet::len);
+            let markers = fakes.markers.lock();
+            let written = markers.get(&(actual.pid.0, seq)).map_or(0, BTreeSet::len);
             assert!(written <= 1, "step {step}: {id} #{seq} {markers:?}");
         }
     }
@@ -730,20 +742,20 @@ fn check(running: &Running, outside: &Outside, told: &BTreeMap<String, Told>, st
 }
 
 #[test]
-fn a_crash_at_any_step_decides_once_and_goes_on() {
+fn crash_at_any_step_decides_once_and_recovers() {
     let counted = Interrupt::none();
-    let outside = Arc::new(Outside::default());
-    Running::try_start(&site(0), &outside, 1, counted.clone()).unwrap();
+    let fakes = Arc::new(FakePorts::default());
+    TxnBroker::try_start(&site(0), &fakes, 1, counted.clone()).unwrap();
     let mut crashes = 0;
     // Other tests cover crashes during the node's own startup.
     for at in counted.steps().saturating_sub(14).. {
         for cut in [None, Some(at)] {
             let site = site(at);
-            let outside = Arc::new(Outside::default());
-            let hook = Interrupt::new(at, How::Stop);
-            let mut told = BTreeMap::new();
-            let running = Running::try_start(&site, &outside, 1, hook.clone());
-            let survived = running.and_then(|running| live(&running, &mut told));
+            let fakes = Arc::new(FakePorts::default());
+            let hook = Interrupt::new(at, InterruptMode::Stop);
+            let mut observed = BTreeMap::new();
+            let running = TxnBroker::try_start(&site, &fakes, 1, hook.clone());
+            let survived = running.and_then(|running| run_workload(&running, &mut observed));
             if survived.is_some() && hook.steps() <= at {
                 assert!(crashes > 60, "only {crashes} crashes");
                 return;
@@ -753,10 +765,10 @@ fn a_crash_at_any_step_decides_once_and_goes_on() {
             if let Some(seed) = cut {
                 site.volume.power_cut(seed);
             }
-            let again = Running::start(&site, &outside, 2);
-            check(&again, &outside, &told, at);
+            let again = TxnBroker::start(&site, &fakes, 2);
+            check(&again, &fakes, &observed, at);
             for id in ids() {
-                let before = told.get(&id).and_then(|told| told.session);
+                let before = observed.get(&id).and_then(|observed| observed.session);
                 let begun = again.init(&id).unwrap().unwrap();
                 assert!(
                     before.is_none_or(|before| begun.epoch > before.epoch),
@@ -765,50 +777,54 @@ fn a_crash_at_any_step_decides_once_and_goes_on() {
                 again.add(&id, begun).unwrap().unwrap();
                 again.end(&id, begun, true).unwrap().unwrap();
             }
-            assert!(again.node.damage().is_empty(), "{:?}", again.node.damage());
+            assert!(
+                again.node.corrupt_files().is_empty(),
+                "{:?}",
+                again.node.corrupt_files()
+            );
         }
     }
 }
 
 #[test]
-fn a_failure_at_any_step_is_told_and_passes() {
+fn failure_at_any_step_is_reported_and_a_retry_succeeds() {
     let faults = [
         StepOutcome::Fail(StepFault::Io),
         StepOutcome::Fail(StepFault::NoSpace),
         StepOutcome::FailAfter(StepFault::Io),
     ];
     let counted = Interrupt::none();
-    let outside = Arc::new(Outside::default());
-    Running::try_start(&site(0), &outside, 2, counted.clone()).unwrap();
+    let fakes = Arc::new(FakePorts::default());
+    TxnBroker::try_start(&site(0), &fakes, 2, counted.clone()).unwrap();
     let mut failures = Vec::new();
     for at in counted.steps().. {
         for fault in faults {
             let site = site(at);
-            let outside = Arc::new(Outside::default());
-            let hook = Interrupt::new(at, How::Once(fault));
-            let running = Running::try_start(&site, &outside, 2, hook.clone()).unwrap();
+            let fakes = Arc::new(FakePorts::default());
+            let hook = Interrupt::new(at, InterruptMode::Once(fault));
+            let running = TxnBroker::try_start(&site, &fakes, 2, hook.clone()).unwrap();
             let [id, ..] = ids();
             // Retry on retriable errors, as a client does.
-            let mut told = BTreeMap::new();
-            let begun = until(&running, &mut failures, |running| {
+            let mut observed = BTreeMap::new();
+            let begun = retry(&running, &mut failures, |running| {
                 running.init(&id).unwrap()
             });
-            until(&running, &mut failures, |running| {
+            retry(&running, &mut failures, |running| {
                 running.add(&id, begun).unwrap()
             });
-            let ended = until(&running, &mut failures, |running| {
+            let ended = retry(&running, &mut failures, |running| {
                 running.end(&id, begun, true).unwrap()
             });
-            let entry = Told {
+            let entry = ClientView {
                 session: ended,
                 ended: Some(true),
-                asked: None,
+                in_doubt: None,
             };
-            told.insert(id, entry);
+            observed.insert(id, entry);
             site.world.kill(2);
             site.volume.power_cut(at);
-            let again = Running::start(&site, &outside, 3);
-            check(&again, &outside, &told, at);
+            let again = TxnBroker::start(&site, &fakes, 3);
+            check(&again, &fakes, &observed, at);
             if hook.steps() <= at {
                 assert!(failures.len() > 10, "only {failures:?}");
                 // After a write of unknown outcome, the slot is reloaded before the next decision.
@@ -822,13 +838,13 @@ fn a_failure_at_any_step_is_told_and_passes() {
     }
 }
 
-fn until<R>(
-    running: &Running,
+fn retry<R>(
+    running: &TxnBroker,
     failures: &mut Vec<TxnError>,
-    ask: impl Fn(&Running) -> Result<R, TxnError>,
+    request: impl Fn(&TxnBroker) -> Result<R, TxnError>,
 ) -> R {
     for _ in 0..60 {
-        match ask(running) {
+        match request(running) {
             Ok(reply) => return reply,
             Err(
                 error @ (TxnError::CoordinatorNotAvailable
@@ -838,7 +854,7 @@ fn until<R>(
             Err(error) => panic!("{error}"),
         }
         running.reconcile();
-        running.world.pass(Duration::from_millis(100));
+        running.world.advance(Duration::from_millis(100));
     }
     panic!("it does not pass");
 }
@@ -847,14 +863,14 @@ fn until<R>(
 /// step was reached.
 fn taken_over_at(at: u64, steps_before: u64) -> bool {
     let mut site = site(7);
-    let outside = Arc::new(Outside::default());
+    let fakes = Arc::new(FakePorts::default());
     let [id, ..] = ids();
-    let hook = Interrupt::new(steps_before + at, How::Hold);
-    let old = Running::try_start(&site, &outside, 1, hook.clone()).unwrap();
+    let hook = Interrupt::new(steps_before + at, InterruptMode::Hold);
+    let old = TxnBroker::try_start(&site, &fakes, 1, hook.clone()).unwrap();
     let begun = old.init(&id).unwrap().unwrap();
     old.add(&id, begun).unwrap().unwrap();
     let (txns, held) = (old.txns.clone(), id.clone());
-    let (tell, told) = tokio::sync::oneshot::channel();
+    let (sender, observed) = tokio::sync::oneshot::channel();
     let task = async move {
         let request = EndTxn {
             version: 5,
@@ -862,30 +878,30 @@ fn taken_over_at(at: u64, steps_before: u64) -> bool {
             commit: true,
             client: None,
         };
-        tell.send(txns.end_txn(&held, &request).await).unwrap();
+        sender.send(txns.end_txn(&held, &request).await).unwrap();
     };
     drop(site.world.env(1).runtime.spawn("held", Box::pin(task)));
-    site.world.pass(Duration::from_millis(500));
+    site.world.advance(Duration::from_millis(500));
     if hook.steps() <= steps_before + at {
         return false;
     }
     site.host = host("b", 1);
     site.host.boot_id = "another".into();
-    let new = Running::start(&site, &outside, 2);
+    let new = TxnBroker::start(&site, &fakes, 2);
     let taken = new.state(&id).0;
     new.reconcile();
     let fenced = new.init(&id).unwrap().unwrap();
     new.add(&id, fenced).unwrap().unwrap();
     let before = site.files()[&path(&id).to_string()].clone();
     hook.release();
-    match site.world.run(told).unwrap().unwrap() {
+    match site.world.run(observed).unwrap().unwrap() {
         Ok(_) => assert_eq!(taken, TxnState::PrepareCommit, "step {at}"),
         Err(error) => assert_eq!(error, TxnError::NotCoordinator, "step {at}"),
     }
-    let refused = old.init(&id).unwrap();
-    assert_eq!(refused, Err(TxnError::NotCoordinator), "step {at}");
+    let rejected = old.init(&id).unwrap();
+    assert_eq!(rejected, Err(TxnError::NotCoordinator), "step {at}");
     assert_eq!(site.files()[&path(&id).to_string()], before, "step {at}");
-    let markers = outside.markers.lock();
+    let markers = fakes.markers.lock();
     assert!(
         markers.values().all(|written| written.len() == 1),
         "step {at}: {markers:?}"
@@ -894,12 +910,12 @@ fn taken_over_at(at: u64, steps_before: u64) -> bool {
 }
 
 #[test]
-fn a_taker_fences_the_old_owner() {
+fn takeover_fences_the_old_owner() {
     let hook = Interrupt::none();
     let site = site(7);
-    let outside = Arc::new(Outside::default());
+    let fakes = Arc::new(FakePorts::default());
     let [id, ..] = ids();
-    let counted = Running::try_start(&site, &outside, 1, hook.clone()).unwrap();
+    let counted = TxnBroker::try_start(&site, &fakes, 1, hook.clone()).unwrap();
     let begun = counted.init(&id).unwrap().unwrap();
     counted.add(&id, begun).unwrap().unwrap();
     let steps_before = hook.steps();
@@ -911,42 +927,42 @@ fn a_taker_fences_the_old_owner() {
 }
 
 #[test]
-fn a_damaged_slot_stops_its_ids_alone() {
+fn corrupt_slot_blocks_only_its_ids() {
     let site = site(8);
-    let outside = Arc::new(Outside::default());
+    let fakes = Arc::new(FakePorts::default());
     let [bad, good, _] = ids();
-    let first = Running::start(&site, &outside, 1);
+    let first = TxnBroker::start(&site, &fakes, 1);
     let begun = first.init(&good).unwrap().unwrap();
     first.init(&bad).unwrap().unwrap();
     site.world.kill(1);
     site.put(&path(&bad), b"{\"tx-commit\":{");
-    let second = Running::start(&site, &outside, 2);
+    let second = TxnBroker::start(&site, &fakes, 2);
     assert_eq!(second.add(&good, begun).unwrap(), Ok(Added::InTxn(1)));
-    let refused = second.init(&bad).unwrap();
-    assert_eq!(refused, Err(TxnError::CoordinatorNotAvailable));
-    let damage = second.node.damage();
-    assert_eq!(damage.len(), 1);
-    assert_eq!(damage[0].path, path(&bad).to_string());
-    assert!(damage[0].copy.is_some());
+    let rejected = second.init(&bad).unwrap();
+    assert_eq!(rejected, Err(TxnError::CoordinatorNotAvailable));
+    let corruption = second.node.corrupt_files();
+    assert_eq!(corruption.len(), 1);
+    assert_eq!(corruption[0].path, path(&bad).to_string());
+    assert!(corruption[0].copy.is_some());
     let kept = site.files()[&path(&bad).to_string()].clone();
     assert_eq!(kept, b"{\"tx-commit\":{");
     // The slot recovers once its file is repaired. A file with another slot's ID is still corrupt.
     site.put(&path(&bad), br#"{"tx-abort":{"pid":7,"epoch":4}}"#);
-    site.world.pass(Duration::from_secs(10));
-    let refused = second.init(&bad).unwrap();
-    assert_eq!(refused, Err(TxnError::CoordinatorNotAvailable));
+    site.world.advance(Duration::from_secs(10));
+    let rejected = second.init(&bad).unwrap();
+    assert_eq!(rejected, Err(TxnError::CoordinatorNotAvailable));
     site.put(&path(&bad), br#"{"tx-commit":{"pid":7,"epoch":4}}"#);
-    site.world.pass(Duration::from_secs(10));
+    site.world.advance(Duration::from_secs(10));
     assert_eq!(second.init(&bad).unwrap(), Ok(session(7, 5)));
 }
 
 #[test]
 fn transitions_of_a_slot_share_a_write() {
     let site = site(9);
-    let outside = Arc::new(Outside::default());
+    let fakes = Arc::new(FakePorts::default());
     let [id, ..] = ids();
     let hook = Interrupt::none();
-    let running = Running::try_start(&site, &outside, 1, hook.clone()).unwrap();
+    let running = TxnBroker::try_start(&site, &fakes, 1, hook.clone()).unwrap();
     running.init(&id).unwrap().unwrap();
     let steps = |work: &dyn Fn()| {
         let before = hook.steps();
@@ -968,7 +984,7 @@ fn transitions_of_a_slot_share_a_write() {
         let mut waiting = Vec::new();
         for id in &many {
             let (txns, id) = (running.txns.clone(), id.clone());
-            let (tell, told) = tokio::sync::oneshot::channel();
+            let (sender, observed) = tokio::sync::oneshot::channel();
             let task = async move {
                 let request = InitProducerId {
                     version: 5,
@@ -977,14 +993,14 @@ fn transitions_of_a_slot_share_a_write() {
                     claimed: session(-1, -1),
                     client: None,
                 };
-                let told = txns.init_producer_id(&id, &request).await;
-                tell.send(told).unwrap();
+                let observed = txns.init_producer_id(&id, &request).await;
+                sender.send(observed).unwrap();
             };
             drop(site.world.env(1).runtime.spawn("one", Box::pin(task)));
-            waiting.push(told);
+            waiting.push(observed);
         }
-        for told in waiting {
-            site.world.run(told).unwrap().unwrap().unwrap();
+        for observed in waiting {
+            site.world.run(observed).unwrap().unwrap().unwrap();
         }
     });
     assert!(all <= 2 * one, "{all} steps for 64 ids, {one} for one");
@@ -999,9 +1015,13 @@ fn transitions_of_a_slot_share_a_write() {
 }
 
 /// Starts a broker and commits one transaction.
-fn stopped_after(site: &Site, outside: &Arc<Outside>, hook: &Arc<Interrupt>) -> (Running, Session) {
+fn start_and_commit(
+    site: &Site,
+    fakes: &Arc<FakePorts>,
+    hook: &Arc<Interrupt>,
+) -> (TxnBroker, Session) {
     let [id, ..] = ids();
-    let running = Running::try_start(site, outside, 1, hook.clone()).unwrap();
+    let running = TxnBroker::try_start(site, fakes, 1, hook.clone()).unwrap();
     let begun = running.init(&id).unwrap().unwrap();
     running.add(&id, begun).unwrap().unwrap();
     running.end(&id, begun, true).unwrap().unwrap();
@@ -1011,18 +1031,18 @@ fn stopped_after(site: &Site, outside: &Arc<Outside>, hook: &Arc<Interrupt>) -> 
 /// The old owner remembers an earlier transaction. It must not tell a client that the transaction
 /// now open on the new owner has ended.
 #[test]
-fn an_owner_that_was_taken_over_answers_nothing_from_memory() {
+fn replaced_owner_does_not_respond_from_memory() {
     let [id, ..] = ids();
     let hook = Interrupt::none();
-    stopped_after(&site(8), &Arc::default(), &hook);
-    let hook = Interrupt::new(hook.steps(), How::Hold);
+    start_and_commit(&site(8), &Arc::default(), &hook);
+    let hook = Interrupt::new(hook.steps(), InterruptMode::Hold);
     let mut site = site(8);
-    let outside = Arc::new(Outside::default());
-    let (old, begun) = stopped_after(&site, &outside, &hook);
-    site.world.pass(Duration::from_secs(1));
+    let fakes = Arc::new(FakePorts::default());
+    let (old, begun) = start_and_commit(&site, &fakes, &hook);
+    site.world.advance(Duration::from_secs(1));
     site.host = host("b", 1);
     site.host.boot_id = "another".into();
-    let new = Running::start(&site, &outside, 2);
+    let new = TxnBroker::start(&site, &fakes, 2);
     new.reconcile();
     let next = new.state(&id).1;
     assert_eq!(new.add(&id, next), Some(Ok(Added::InTxn(2))));

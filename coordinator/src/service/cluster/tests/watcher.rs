@@ -9,14 +9,14 @@ use store_adapter::volume::memory::{Step, StepHook, StepOp, StepOutcome};
 
 use super::world::{Site, World, config, host};
 use crate::service::cluster::{ClusterNode, Membership, Secret};
-use crate::volume::layout::Place;
+use crate::volume::layout::StateFile;
 
 #[derive(Debug, Default)]
 struct Polls(AtomicU32);
 
 impl StepHook for Polls {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
-        let is_poll = step.op == StepOp::Open && step.path == Place::Assignment.path();
+        let is_poll = step.op == StepOp::Open && step.path == StateFile::Assignment.path();
         self.0.fetch_add(is_poll.into(), Ordering::Relaxed);
         Box::pin(std::future::ready(StepOutcome::Proceed))
     }
@@ -38,7 +38,7 @@ fn pair(site: &Site) -> [(ClusterNode, Arc<Polls>); 2] {
         );
         (site.world.run(joining).unwrap().unwrap(), polls)
     });
-    site.world.pass(Duration::from_secs(30));
+    site.world.advance(Duration::from_secs(30));
     nodes
 }
 
@@ -47,13 +47,13 @@ fn an_idle_follower_polls_once_per_heartbeat_and_still_takes_over() {
     let world = World::new(1);
     let [_controller, (follower, polls)] = pair(&Site::new(&world));
     polls.0.store(0, Ordering::Relaxed);
-    world.pass(Duration::from_secs(20));
+    world.advance(Duration::from_secs(20));
     let polls = polls.0.load(Ordering::Relaxed);
     assert!((19..=21).contains(&polls), "{polls}");
     world.kill(0);
-    world.pass(Duration::from_millis(2400));
+    world.advance(Duration::from_millis(2400));
     assert!(!follower.is_controller());
-    world.pass(Duration::from_millis(2400));
+    world.advance(Duration::from_millis(2400));
     assert!(follower.is_controller());
 }
 
@@ -61,7 +61,7 @@ fn an_idle_follower_polls_once_per_heartbeat_and_still_takes_over() {
 fn an_assignment_is_corrupt_only_if_it_stays_empty() {
     let site = Site::new(&World::new(1));
     let [_controller, (follower, _)] = pair(&site);
-    let path = Place::Assignment.path();
+    let path = StateFile::Assignment.path();
     let whole = &site.files()[path.as_str()];
     for _ in 0..2 {
         site.put(&path, b"");
@@ -71,10 +71,10 @@ fn an_assignment_is_corrupt_only_if_it_stays_empty() {
             Some(false)
         );
         site.put(&path, whole);
-        site.world.pass(Duration::from_secs(5));
+        site.world.advance(Duration::from_secs(5));
     }
-    assert!(follower.damage().is_empty());
+    assert!(follower.corrupt_files().is_empty());
     site.put(&path, b"");
-    site.world.pass(Duration::from_secs(5));
-    assert_eq!(follower.damage().len(), 1);
+    site.world.advance(Duration::from_secs(5));
+    assert_eq!(follower.corrupt_files().len(), 1);
 }

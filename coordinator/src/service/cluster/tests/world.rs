@@ -21,12 +21,12 @@ use super::super::{ClusterNode, Levels, NodeConfig, StartError};
 use crate::volume::format::Listener;
 
 /// Identifies a simulated process, whose tasks are killed together.
-pub(super) type Group = u32;
+pub(super) type ProcessId = u32;
 
 #[derive(Default)]
 struct Inner {
     now: Duration,
-    tasks: BTreeMap<u64, (Group, BoxFuture<'static, ()>)>,
+    tasks: BTreeMap<u64, (ProcessId, BoxFuture<'static, ()>)>,
     next_task: u64,
     /// Names of the tasks spawned on worker threads, which must not be kept busy.
     on_workers: BTreeSet<String>,
@@ -62,7 +62,7 @@ impl Wake for WakeTask {
 #[derive(Debug)]
 struct Process {
     world: World,
-    group: Group,
+    id: ProcessId,
 }
 
 impl Runtime for Process {
@@ -74,7 +74,7 @@ impl Runtime for Process {
     fn spawn_io(&self, _name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         let (ended, wait) = oneshot::channel::<()>();
         self.world.add(
-            self.group,
+            self.id,
             Box::pin(async move {
                 task.await;
                 drop(ended);
@@ -127,10 +127,10 @@ impl World {
         }
     }
 
-    pub(super) fn env(&self, group: Group) -> Env {
+    pub(super) fn env(&self, process_id: ProcessId) -> Env {
         let process = Arc::new(Process {
             world: self.clone(),
-            group,
+            id: process_id,
         });
         Env {
             clock: process.clone(),
@@ -139,27 +139,27 @@ impl World {
         }
     }
 
-    fn add(&self, group: Group, task: BoxFuture<'static, ()>) {
+    fn add(&self, process_id: ProcessId, task: BoxFuture<'static, ()>) {
         let mut inner = self.inner.lock();
         let id = inner.next_task;
         inner.next_task += 1;
-        inner.tasks.insert(id, (group, task));
+        inner.tasks.insert(id, (process_id, task));
         drop(inner);
         self.ready.lock().push_back(id);
     }
 
     /// Drops all tasks of a process without running them further.
-    pub(super) fn kill(&self, group: Group) {
+    pub(super) fn kill(&self, process_id: ProcessId) {
         let mut inner = self.inner.lock();
         let kept = std::mem::take(&mut inner.tasks);
-        let (ended, kept) = kept.into_iter().partition(|(_, (g, _))| *g == group);
+        let (ended, kept) = kept.into_iter().partition(|(_, (g, _))| *g == process_id);
         inner.tasks = kept;
         drop(inner);
         drop::<BTreeMap<_, _>>(ended);
     }
 
     /// Polls one ready task, or advances time to the next timer. Returns `false` if neither exists.
-    fn turn(&self) -> bool {
+    fn step(&self) -> bool {
         let id = self.ready.lock().pop_front();
         let Some(id) = id else {
             let mut inner = self.inner.lock();
@@ -173,7 +173,7 @@ impl World {
             return true;
         };
         let task = self.inner.lock().tasks.remove(&id);
-        if let Some((group, mut task)) = task {
+        if let Some((process_id, mut task)) = task {
             let waker = Waker::from(Arc::new(WakeTask {
                 id,
                 ready: self.ready.clone(),
@@ -183,7 +183,7 @@ impl World {
                 .poll(&mut Context::from_waker(&waker))
                 .is_pending()
             {
-                self.inner.lock().tasks.insert(id, (group, task));
+                self.inner.lock().tasks.insert(id, (process_id, task));
             }
         }
         true
@@ -198,7 +198,7 @@ impl World {
         let (done, mut wait) = oneshot::channel();
         let end = self.inner.lock().now + Duration::from_mins(5);
         self.add(
-            Group::MAX,
+            ProcessId::MAX,
             Box::pin(async move {
                 drop(done.send(future.await));
             }),
@@ -209,8 +209,8 @@ impl World {
                 Err(oneshot::error::TryRecvError::Closed) => return None,
                 Err(oneshot::error::TryRecvError::Empty) => {}
             }
-            if !self.turn() || self.inner.lock().now > end {
-                self.kill(Group::MAX);
+            if !self.step() || self.inner.lock().now > end {
+                self.kill(ProcessId::MAX);
                 return None;
             }
         }
@@ -222,8 +222,8 @@ impl World {
     }
 
     /// Runs all tasks for `time` of virtual time.
-    pub(super) fn pass(&self, time: Duration) {
-        let sleep = self.env(Group::MAX).clock.sleep(time);
+    pub(super) fn advance(&self, time: Duration) {
+        let sleep = self.env(ProcessId::MAX).clock.sleep(time);
         self.run(sleep).unwrap();
     }
 
@@ -237,12 +237,12 @@ impl World {
 pub(super) struct Interrupt {
     steps: AtomicU64,
     at: u64,
-    how: How,
+    mode: InterruptMode,
     released: watch::Sender<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum How {
+pub(super) enum InterruptMode {
     /// This step and all later ones never run and never return.
     Stop,
     /// Only this step has the given outcome.
@@ -252,17 +252,17 @@ pub(super) enum How {
 }
 
 impl Interrupt {
-    pub(super) fn new(at: u64, how: How) -> Arc<Self> {
+    pub(super) fn new(at: u64, mode: InterruptMode) -> Arc<Self> {
         Arc::new(Self {
             steps: AtomicU64::new(0),
             at,
-            how,
+            mode,
             released: watch::channel(false).0,
         })
     }
 
     pub(super) fn none() -> Arc<Self> {
-        Self::new(u64::MAX, How::Hold)
+        Self::new(u64::MAX, InterruptMode::Hold)
     }
 
     pub(super) fn steps(&self) -> u64 {
@@ -285,10 +285,10 @@ impl StepHook for Interrupt {
             }
             next
         };
-        let outcome = match self.how {
-            How::Once(outcome) if step == self.at => outcome,
-            How::Stop if step >= self.at => StepOutcome::Stop,
-            How::Hold if step >= self.at => {
+        let outcome = match self.mode {
+            InterruptMode::Once(outcome) if step == self.at => outcome,
+            InterruptMode::Stop if step >= self.at => StepOutcome::Stop,
+            InterruptMode::Hold if step >= self.at => {
                 let mut released = self.released.subscribe();
                 return Box::pin(async move {
                     released.wait_for(|released| *released).await.unwrap();
@@ -325,11 +325,11 @@ impl Site {
     /// Starts a broker as the process `group`; `None` if it hangs.
     pub(super) fn try_start(
         &self,
-        group: Group,
+        process_id: ProcessId,
         hook: Arc<dyn StepHook>,
     ) -> Option<Result<ClusterNode, StartError>> {
         self.world.run(ClusterNode::start(
-            self.world.env(group),
+            self.world.env(process_id),
             Arc::new(self.volume.mount(hook, None)),
             Arc::new(self.host.clone()),
             self.identity.clone(),
@@ -337,12 +337,14 @@ impl Site {
         ))
     }
 
-    pub(super) fn start(&self, group: Group) -> ClusterNode {
-        self.try_start(group, Interrupt::none()).unwrap().unwrap()
+    pub(super) fn start(&self, process_id: ProcessId) -> ClusterNode {
+        self.try_start(process_id, Interrupt::none())
+            .unwrap()
+            .unwrap()
     }
 
-    pub(super) fn refused(&self, group: Group) -> StartError {
-        let outcome = self.try_start(group, Interrupt::none()).unwrap();
+    pub(super) fn start_error(&self, process_id: ProcessId) -> StartError {
+        let outcome = self.try_start(process_id, Interrupt::none()).unwrap();
         outcome.expect_err("it should be refused")
     }
 

@@ -4,13 +4,13 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::{CreateAclsRequest, DescribeAclsRequest};
 
 use super::Client;
-use crate::output::{Failure, check_said};
+use crate::output::{Failure, check_with_message};
 
 /// The filter value that matches anything.
 pub(crate) const ANY: i8 = 1;
 
 /// The filter that matches every ACL.
-pub(crate) fn everything() -> DescribeAclsRequest {
+pub(crate) fn match_all() -> DescribeAclsRequest {
     DescribeAclsRequest::default()
         .with_resource_type_filter(ANY)
         .with_resource_name_filter(None)
@@ -27,7 +27,7 @@ pub(crate) async fn list(
 ) -> Result<Vec<AclCreation>, Failure> {
     let response = client.call(None, |_| filter).await?;
     let what = || "DescribeAcls".to_owned();
-    check_said(response.error_code, response.error_message.as_ref(), what)?;
+    check_with_message(response.error_code, response.error_message.as_ref(), what)?;
     let acls = response.resources.iter().flat_map(|resource| {
         resource.acls.iter().map(|acl| {
             AclCreation::default()
@@ -51,7 +51,7 @@ pub(crate) async fn create(client: &mut Client, acls: &[AclCreation]) -> Result<
         let response = client.call(None, |_| request).await?;
         for (acl, result) in acls.iter().zip(response.results) {
             let what = || format!("the ACL of {} on {}", acl.principal, acl.resource_name);
-            check_said(result.error_code, result.error_message.as_ref(), what)?;
+            check_with_message(result.error_code, result.error_message.as_ref(), what)?;
         }
     }
     Ok(())

@@ -19,7 +19,7 @@ use super::{Client, Connect, http};
 use crate::output::Failure;
 
 /// The request timeout, slightly longer than the broker's own.
-const PATIENCE: Duration = Duration::from_secs(35);
+const TIMEOUT: Duration = Duration::from_secs(35);
 
 /// Which admin port, and its token.
 #[derive(Debug, Clone, Args)]
@@ -42,7 +42,7 @@ impl AdminArgs {
         };
         Ok(Admin {
             token: self.admin_token_file.as_deref().map(read).transpose()?,
-            ..Admin::new(&self.admin.clone().unwrap_or_else(own_address))
+            ..Admin::new(&self.admin.clone().unwrap_or_else(default_address))
         })
     }
 
@@ -50,9 +50,9 @@ impl AdminArgs {
     /// cluster, the admin port must belong to it.
     pub(crate) async fn open_for(&self, connect: &Connect) -> Result<Admin, Failure> {
         let mut admin = self.open()?;
-        admin.patience = connect.timeout().unwrap_or(admin.patience);
+        admin.timeout = connect.timeout().unwrap_or(admin.timeout);
         if connect.names_cluster() {
-            let named = Cluster::look(&mut Client::new(connect), Some(&[]), false).await?;
+            let named = Cluster::load(&mut Client::new(connect), Some(&[]), false).await?;
             if let Some(why) = admin.cluster().await?.differs_from(&named) {
                 return Err(Failure::Usage(format!(
                     "this command uses the admin port {}, which does not belong to the cluster of \
@@ -66,7 +66,7 @@ impl AdminArgs {
 }
 
 /// The admin address that a broker would take from this process's environment.
-pub(crate) fn own_address() -> String {
+pub(crate) fn default_address() -> String {
     let settings = crate::arguments::environment_settings();
     let bound = settings.get("admin.listen").value;
     let is_https = (settings.get("admin.tls.enable").value).eq_ignore_ascii_case("true");
@@ -81,7 +81,7 @@ pub(crate) fn own_address() -> String {
 }
 
 /// Percent-encodes a path segment or query parameter value.
-pub(crate) fn encoded(text: &str) -> String {
+pub(crate) fn url_encode(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).collect()
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn encoded(text: &str) -> String {
 pub(crate) struct Admin {
     pub(crate) address: String,
     token: Option<String>,
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 /// The response of `/api/v1/cluster`.
@@ -129,7 +129,7 @@ impl Admin {
         Self {
             address: address.to_owned(),
             token: None,
-            patience: PATIENCE,
+            timeout: TIMEOUT,
         }
     }
 
@@ -138,7 +138,7 @@ impl Admin {
     }
 
     /// The head of a request for a path under `/api/v1/`.
-    pub(crate) fn head(&self, method: Method, path: &str) -> Builder {
+    pub(crate) fn request_builder(&self, method: Method, path: &str) -> Builder {
         let head = Request::builder()
             .method(method)
             .uri(format!("/api/v1/{path}"));
@@ -159,8 +159,13 @@ impl Admin {
         path: &str,
         body: String,
     ) -> Result<Value, Failure> {
-        let response =
-            http::send(&self.address, self.head(method, path), body, self.patience).await?;
+        let response = http::send(
+            &self.address,
+            self.request_builder(method, path),
+            body,
+            self.timeout,
+        )
+        .await?;
         match response.status {
             200..300 => Ok(serde_json::from_str(&response.body).unwrap_or_default()),
             status => Err(self.failure(status, response.body.as_bytes())),
@@ -175,13 +180,13 @@ impl Admin {
         };
         match status {
             400 => Failure::Usage(detail.to_owned()),
-            _ => Failure::Refused(format!("{}: {detail} ({status})", self.address)),
+            _ => Failure::Rejected(format!("{}: {detail} ({status})", self.address)),
         }
     }
 
     pub(crate) fn parse<T: DeserializeOwned>(&self, body: Value) -> Result<T, Failure> {
         serde_json::from_value(body).map_err(|error| {
-            Failure::Refused(format!(
+            Failure::Rejected(format!(
                 "unexpected response from {}: {error}",
                 self.address
             ))

@@ -6,13 +6,13 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use store_adapter::batch::{Batch, BatchHeader, HEADER_LEN};
-use store_adapter::compression::{UNPACKED_MAX, unpack};
+use store_adapter::compression::{DECOMPRESSED_MAX, decompress};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::records::{Record, Records};
 
 /// The outcome of a record's transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum TxnStatus {
     /// The record is not transactional.
     None,
     /// It was committed.
@@ -23,9 +23,9 @@ pub(crate) enum Fate {
     Pending,
 }
 
-impl Fate {
+impl TxnStatus {
     /// The name used in output.
-    pub(crate) fn word(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
             Self::Committed => "committed",
@@ -37,7 +37,7 @@ impl Fate {
 
 /// A record as it is printed.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Seen<'a> {
+pub(crate) struct FetchedRecord<'a> {
     /// Its offset.
     pub(crate) offset: i64,
     /// The record.
@@ -51,20 +51,20 @@ pub(crate) struct Seen<'a> {
     /// Its sequence number, or -1.
     pub(crate) sequence: i32,
     /// The outcome of its transaction.
-    pub(crate) fate: Fate,
+    pub(crate) txn_status: TxnStatus,
     /// For a marker, whether it commits.
     pub(crate) marker: Option<bool>,
 }
 
 /// Selects the records to show.
 #[derive(Debug, Clone)]
-pub(crate) struct Look {
+pub(crate) struct ReadOptions {
     /// The first offset to show.
     pub(crate) position: i64,
     /// The end offset, exclusive.
     pub(crate) stop: i64,
     /// The last stable offset.
-    pub(crate) stable: i64,
+    pub(crate) last_stable_offset: i64,
     /// Aborted transactions: producer id and first offset, in order of offsets.
     pub(crate) aborted: Vec<(i64, i64)>,
     /// Whether markers and records of aborted transactions are shown too.
@@ -77,24 +77,24 @@ pub(crate) struct Look {
 /// If a batch cannot be decoded. The message includes its offset.
 pub(crate) fn read(
     mut rest: Bytes,
-    look: &Look,
-    mut show: impl FnMut(&Seen<'_>) -> ControlFlow<()>,
+    options: &ReadOptions,
+    mut show: impl FnMut(&FetchedRecord<'_>) -> ControlFlow<()>,
 ) -> Result<i64, String> {
-    let mut position = look.position;
-    let mut fates = Fates::new(&look.aborted, look.stable);
-    while position < look.stop {
+    let mut position = options.position;
+    let mut tracker = TxnTracker::new(&options.aborted, options.last_stable_offset);
+    while position < options.stop {
         let Some(batch) = split(&mut rest)? else {
             break;
         };
         let header = batch.header();
         let (offset, last) = (header.base_offset, header.last_offset());
-        let (fate, marker) = fates.of(header, batch.bytes());
+        let (txn_status, marker) = tracker.next_status(header, batch.bytes());
         if last < position {
             continue;
         }
-        let hidden = header.is_control() || fate == Fate::Aborted;
-        if look.shows_all || !hidden {
-            let shown = records(&batch, look, position, fate, marker, &mut show);
+        let hidden = header.is_control() || txn_status == TxnStatus::Aborted;
+        if options.shows_all || !hidden {
+            let shown = visit_records(&batch, options, position, txn_status, marker, &mut show);
             let shown = shown.map_err(|error| format!("offset {offset}: {error}"))?;
             if let ControlFlow::Break(next) = shown {
                 return Ok(next);
@@ -148,24 +148,28 @@ pub(crate) fn aborted(data: &PartitionData) -> Vec<(i64, i64)> {
 }
 
 /// Determines the transaction outcome of each batch of one response, in offset order.
-pub(crate) struct Fates<'a> {
+pub(crate) struct TxnTracker<'a> {
     aborted: &'a [(i64, i64)],
     aborting: BTreeSet<i64>,
-    stable: i64,
+    last_stable_offset: i64,
 }
 
-impl<'a> Fates<'a> {
-    pub(crate) fn new(aborted: &'a [(i64, i64)], stable: i64) -> Self {
+impl<'a> TxnTracker<'a> {
+    pub(crate) fn new(aborted: &'a [(i64, i64)], last_stable_offset: i64) -> Self {
         let aborting = BTreeSet::new();
         Self {
             aborted,
             aborting,
-            stable,
+            last_stable_offset,
         }
     }
 
     /// The transaction outcome of the next batch and, if it is a marker, whether it commits.
-    pub(crate) fn of(&mut self, header: &BatchHeader, batch: &[u8]) -> (Fate, Option<bool>) {
+    pub(crate) fn next_status(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+    ) -> (TxnStatus, Option<bool>) {
         let (producer, last) = (header.producer_id.0, header.last_offset());
         let (begun, later) = self
             .aborted
@@ -174,35 +178,37 @@ impl<'a> Fates<'a> {
             .extend(begun.iter().map(|(producer, _)| producer));
         self.aborted = later;
         let marker = EndTxnMarker::read(batch).map(|marker| marker.commit);
-        let fate = if !header.is_transactional() {
-            Fate::None
+        let txn_status = if !header.is_transactional() {
+            TxnStatus::None
         } else if marker == Some(false) || self.aborting.contains(&producer) {
-            Fate::Aborted
-        } else if last < self.stable {
-            Fate::Committed
+            TxnStatus::Aborted
+        } else if last < self.last_stable_offset {
+            TxnStatus::Committed
         } else {
-            Fate::Pending
+            TxnStatus::Pending
         };
         if marker == Some(false) {
             self.aborting.remove(&producer);
         }
-        (fate, marker)
+        (txn_status, marker)
     }
 }
 
 /// Shows the records of a batch; breaks with the offset to resume from.
-fn records(
+fn visit_records(
     batch: &Batch,
-    look: &Look,
+    options: &ReadOptions,
     position: i64,
-    fate: Fate,
+    txn_status: TxnStatus,
     marker: Option<bool>,
-    show: &mut impl FnMut(&Seen<'_>) -> ControlFlow<()>,
+    show: &mut impl FnMut(&FetchedRecord<'_>) -> ControlFlow<()>,
 ) -> Result<ControlFlow<i64>, String> {
     let header = batch.header();
-    let packed = batch.bytes().slice(HEADER_LEN..);
-    let plain = unpack(header, &packed, UNPACKED_MAX).map_err(|error| error.to_string())?;
-    let records = Records::unpacked(header, &plain).map_err(|error| error.to_string())?;
+    let compressed = batch.bytes().slice(HEADER_LEN..);
+    let decompressed =
+        decompress(header, &compressed, DECOMPRESSED_MAX).map_err(|error| error.to_string())?;
+    let records =
+        Records::decompressed(header, &decompressed).map_err(|error| error.to_string())?;
     for record in records {
         let record = record.map_err(|error| error.to_string())?;
         let offset = header
@@ -211,24 +217,24 @@ fn records(
         if offset < position {
             continue;
         }
-        if offset >= look.stop {
-            return Ok(ControlFlow::Break(look.stop));
+        if offset >= options.stop {
+            return Ok(ControlFlow::Break(options.stop));
         }
         let sequence = match header.base_sequence.0 {
             none if none < 0 => none,
             _ => header.base_sequence.plus(record.offset_delta).0,
         };
-        let seen = Seen {
+        let fetched = FetchedRecord {
             offset,
             record,
             is_append_time: header.is_log_append_time(),
             producer_id: header.producer_id.0,
             producer_epoch: header.producer_epoch.0,
             sequence,
-            fate,
+            txn_status,
             marker,
         };
-        if show(&seen).is_break() {
+        if show(&fetched).is_break() {
             return Ok(ControlFlow::Break(offset.saturating_add(1)));
         }
     }

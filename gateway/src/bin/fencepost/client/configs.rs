@@ -9,20 +9,20 @@ use kafka_protocol::messages::describe_configs_response::DescribeConfigsResource
 use serde::Serialize;
 
 use super::Client;
-use super::topics::text;
-use crate::output::{Failure, check_said};
+use super::topics::str_bytes;
+use crate::output::{Failure, check_with_message};
 
 /// The resource types of topics, brokers and groups.
-pub(crate) const OF_TOPIC: i8 = 2;
-const OF_BROKER: i8 = 4;
-const OF_GROUP: i8 = 32;
+pub(crate) const TOPIC_RESOURCE: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
+const GROUP_RESOURCE: i8 = 32;
 /// The source of a config that was set on a group.
-const SET_ON_GROUP: i8 = 8;
+const DYNAMIC_GROUP_CONFIG: i8 = 8;
 /// Maximum number of resources per request.
-const AT_ONCE: usize = 500;
+const RESOURCES_PER_REQUEST: usize = 500;
 
 /// The configs of one resource, by key.
-pub(crate) type Described = BTreeMap<String, Config>;
+pub(crate) type ConfigMap = BTreeMap<String, Config>;
 
 /// Kafka's config source: where a value comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
@@ -80,22 +80,22 @@ pub(crate) struct Config {
 }
 
 /// The value of one config.
-pub(crate) fn value<'a>(configs: &'a Described, key: &str) -> Option<&'a str> {
+pub(crate) fn value<'a>(configs: &'a ConfigMap, key: &str) -> Option<&'a str> {
     configs.get(key)?.value.as_deref()
 }
 
 /// Whether these are the configs of a mirror that has not been promoted.
-pub(crate) fn is_mirror(configs: &Described) -> bool {
+pub(crate) fn is_mirror(configs: &ConfigMap) -> bool {
     configs.contains_key(SOURCE_CONFIG) && !configs.contains_key(PROMOTED_CONFIG)
 }
 
 /// Whether these are the configs of a compacted topic.
-pub(crate) fn is_compacted(configs: &Described) -> bool {
+pub(crate) fn is_compacted(configs: &ConfigMap) -> bool {
     value(configs, "cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Every config of `topics`, in order of topics as given and of keys.
-pub(crate) async fn of(
+pub(crate) async fn list_for_topics(
     client: &mut Client,
     topics: &[String],
     documented: bool,
@@ -108,11 +108,11 @@ pub(crate) async fn of(
 }
 
 /// The configs of each topic, or why they cannot be read.
-pub(crate) async fn of_each(
+pub(crate) async fn by_topic(
     client: &mut Client,
     topics: &[String],
-) -> Result<BTreeMap<String, Result<Described, Failure>>, Failure> {
-    let omitted = |topic| Failure::Refused(format!("the response omits the configs of {topic}"));
+) -> Result<BTreeMap<String, Result<ConfigMap, Failure>>, Failure> {
+    let omitted = |topic| Failure::Rejected(format!("the response omits the configs of {topic}"));
     let mut all: BTreeMap<_, _> = topics
         .iter()
         .map(|it| (it.clone(), Err(omitted(it))))
@@ -122,8 +122,8 @@ pub(crate) async fn of_each(
 }
 
 /// The configs of one of the cluster's brokers.
-pub(crate) async fn of_a_broker(client: &mut Client) -> Result<Described, Failure> {
-    let none = || Failure::Refused("the cluster describes no broker".to_owned());
+pub(crate) async fn for_any_broker(client: &mut Client) -> Result<ConfigMap, Failure> {
+    let none = || Failure::Rejected("the cluster describes no broker".to_owned());
     let mut outcome = Err(none());
     for (id, address) in client.brokers().await? {
         outcome = describe(client, Some(&address), &[id.to_string()], false).await;
@@ -135,20 +135,23 @@ pub(crate) async fn of_a_broker(client: &mut Client) -> Result<Described, Failur
 }
 
 /// The configs that were set on a group, as `KEY=VALUE`.
-pub(crate) async fn set_on_group(client: &mut Client, group: &str) -> Result<Vec<String>, Failure> {
-    let resource = DescribeConfigsResource::default().with_resource_type(OF_GROUP);
+pub(crate) async fn group_overrides(
+    client: &mut Client,
+    group: &str,
+) -> Result<Vec<String>, Failure> {
+    let resource = DescribeConfigsResource::default().with_resource_type(GROUP_RESOURCE);
     let resource = resource
-        .with_resource_name(text(group))
+        .with_resource_name(str_bytes(group))
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let mut set = Vec::new();
     for result in client.call(None, |_| request).await?.results {
         let what = || format!("configs of group {group}");
-        check_said(result.error_code, result.error_message.as_ref(), what)?;
+        check_with_message(result.error_code, result.error_message.as_ref(), what)?;
         let own = result
             .configs
             .iter()
-            .filter(|it| it.config_source == SET_ON_GROUP);
+            .filter(|it| it.config_source == DYNAMIC_GROUP_CONFIG);
         set.extend(own.map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or(""))));
     }
     Ok(set)
@@ -160,26 +163,28 @@ async fn describe(
     broker: Option<&str>,
     names: &[String],
     documented: bool,
-) -> Result<Vec<(String, Result<Described, Failure>)>, Failure> {
-    let (kind, word) = broker.map_or((OF_TOPIC, "topic"), |_| (OF_BROKER, "broker"));
+) -> Result<Vec<(String, Result<ConfigMap, Failure>)>, Failure> {
+    let (kind, kind_name) =
+        broker.map_or((TOPIC_RESOURCE, "topic"), |_| (BROKER_RESOURCE, "broker"));
     let mut all = Vec::new();
-    for names in names.chunks(AT_ONCE) {
+    for names in names.chunks(RESOURCES_PER_REQUEST) {
         let resources = names.iter().map(|name| {
             DescribeConfigsResource::default()
                 .with_resource_type(kind)
-                .with_resource_name(text(name))
+                .with_resource_name(str_bytes(name))
                 .with_configuration_keys(None)
         });
         let request = DescribeConfigsRequest::default().with_resources(resources.collect());
         let build = |version| request.with_include_documentation(documented && version >= 3);
         for result in client.call(broker, build).await?.results {
             let name = result.resource_name.as_str();
-            let what = || format!("configs of {word} {name}");
+            let what = || format!("configs of {kind_name} {name}");
             let configs = result
                 .configs
                 .iter()
                 .map(|it| (it.name.to_string(), row(name, it)));
-            let checked = check_said(result.error_code, result.error_message.as_ref(), what);
+            let checked =
+                check_with_message(result.error_code, result.error_message.as_ref(), what);
             all.push((name.to_owned(), checked.map(|()| configs.collect())));
         }
     }

@@ -16,7 +16,7 @@ use super::security::Security;
 use crate::output::{Failure, check};
 
 /// Longest response, in bytes.
-const ANSWER_LEN_MAX: usize = 128 << 20;
+const RESPONSE_LEN_MAX: usize = 128 << 20;
 /// The most memory that is reserved for a response before it arrives.
 const RESERVED_MAX: usize = 16 << 20;
 
@@ -45,35 +45,35 @@ impl Connection {
             versions: BTreeMap::new(),
         };
         // Every broker supports version 0, and its response lists every API key.
-        let answer = connection.call(&ApiVersionsRequest::default(), 0).await?;
-        check(answer.error_code, || format!("ApiVersions to {address}"))?;
-        connection.versions = answer
+        let response = connection.call(&ApiVersionsRequest::default(), 0).await?;
+        check(response.error_code, || format!("ApiVersions to {address}"))?;
+        connection.versions = response
             .api_keys
             .iter()
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
         if let Some(sasl) = &security.sasl {
-            let signed_in = Box::pin(sasl.authenticate(&mut connection)).await;
-            signed_in.map_err(|why| {
+            let authenticated = Box::pin(sasl.authenticate(&mut connection)).await;
+            authenticated.map_err(|why| {
                 Failure::Unreachable(format!("failed to authenticate to {address}: {why}"))
             })?;
         }
         Ok(connection)
     }
 
-    /// The newest version of an API that both sides support, up to `most`.
-    pub(super) fn version<R: Request>(&self, most: i16) -> Result<i16, Failure> {
+    /// The newest version of an API that both sides support, up to `limit`.
+    pub(super) fn version<R: Request>(&self, limit: i16) -> Result<i16, Failure> {
         let address = &self.address;
         let ours = <R as Message>::VERSIONS;
         let unknown = || {
             let key = R::KEY;
             let name = ApiKey::try_from(key).map_or("API".to_owned(), |api| format!("{api:?}"));
-            Failure::Refused(format!(
+            Failure::Rejected(format!(
                 "{address} supports no compatible version of {name} (key {key})"
             ))
         };
         let (min, max) = self.versions.get(&R::KEY).ok_or_else(unknown)?;
-        let version = ours.max.min(*max).min(most);
+        let version = ours.max.min(*max).min(limit);
         if version < ours.min.max(*min) {
             return Err(unknown());
         }
@@ -94,7 +94,7 @@ impl Connection {
         self.stream.flush().await.map_err(broken)?;
         let length = self.stream.read_u32().await.map_err(broken)?;
         let length = usize::try_from(length).unwrap_or(usize::MAX);
-        if length > ANSWER_LEN_MAX {
+        if length > RESPONSE_LEN_MAX {
             return Err(Failure::Unreachable(format!(
                 "{address} announced a response of {length} bytes; check that it is a Kafka \
                  listener, and set security.protocol in a client config file if it uses TLS"

@@ -5,19 +5,19 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use store_adapter::batch::{Batch, BatchHeader, HEADER_LEN};
-use store_adapter::compression::{UNPACKED_MAX, unpack};
+use store_adapter::compression::{DECOMPRESSED_MAX, decompress};
 use store_adapter::records::Records;
 use twox_hash::XxHash3_128;
 
-use super::RETRY_PAUSE;
-use super::batches::{self, Fate, Fates};
-use super::ends::Isolation;
+use super::RETRY_BACKOFF;
+use super::batches::{self, TxnStatus, TxnTracker};
+use super::list_offsets::Isolation;
 use super::remote::Remote;
-use super::topics::Place;
+use super::topics::PartitionId;
 use crate::output::{Failure, check};
 
 /// The advice for a broker that returns no records below the end of a log.
-pub(crate) const SLOW_STORAGE: &str =
+pub(crate) const SLOW_STORAGE_HINT: &str =
     "if tiered storage is slow, raise --timeout and the broker's remote.fetch.max.wait.ms";
 
 /// A record. Its bytes are shared with its batch.
@@ -43,7 +43,7 @@ pub(crate) fn hash<'a>(fields: impl IntoIterator<Item = Option<&'a [u8]>>) -> u1
 #[derive(Debug)]
 pub(crate) struct Cursor<'a> {
     remote: &'a mut Remote,
-    place: &'a Place,
+    partition: &'a PartitionId,
     /// Its end must not exceed the last stable offset.
     range: Range<i64>,
     /// Where the next fetch starts.
@@ -57,13 +57,13 @@ pub(crate) struct Cursor<'a> {
 impl<'a> Cursor<'a> {
     pub(crate) fn new(
         remote: &'a mut Remote,
-        place: &'a Place,
+        partition: &'a PartitionId,
         range: Range<i64>,
         is_compacted: bool,
     ) -> Self {
         Self {
             remote,
-            place,
+            partition,
             next: range.start,
             range,
             is_compacted,
@@ -148,9 +148,9 @@ impl<'a> Cursor<'a> {
     }
 
     fn failure(&self, why: &str) -> Failure {
-        Failure::Refused(format!(
+        Failure::Rejected(format!(
             "failed to read {}-{}: {why}",
-            self.place.0, self.place.1
+            self.partition.0, self.partition.1
         ))
     }
 
@@ -163,7 +163,7 @@ impl<'a> Cursor<'a> {
         };
         self.failure(&format!(
             "the broker returns no records from offset {next}, below the end at {end}; \
-             {SLOW_STORAGE}{compacted}"
+             {SLOW_STORAGE_HINT}{compacted}"
         ))
     }
 
@@ -174,21 +174,22 @@ impl<'a> Cursor<'a> {
             let client = &self.remote.client;
             match since {
                 None => since = Some(client.monotonic()),
-                Some(since) if client.monotonic() > since + client.patience() => {
+                Some(since) if client.monotonic() > since + client.timeout() => {
                     return Err(self.stalled());
                 }
-                Some(_) => client.pause(RETRY_PAUSE).await,
+                Some(_) => client.sleep(RETRY_BACKOFF).await,
             }
-            let fetch = (self.remote).fetch_one(self.place, self.next, Isolation::ReadCommitted);
+            let fetch =
+                (self.remote).fetch_one(self.partition, self.next, Isolation::ReadCommitted);
             let Some(fetched) = fetch.await? else {
                 continue;
             };
-            let (data, (topic, partition)) = (fetched.data, self.place);
+            let (data, (topic, partition)) = (fetched.data, self.partition);
             check(data.error_code, || {
                 format!("offset {} of {topic}-{partition}", self.next)
             })?;
             let aborted = batches::aborted(&data);
-            let mut fates = Fates::new(&aborted, data.last_stable_offset);
+            let mut tracker = TxnTracker::new(&aborted, data.last_stable_offset);
             let mut rest = data.records.unwrap_or_default();
             while let Some((header, bytes)) =
                 batches::split_unchecked(&mut rest).map_err(|why| self.failure(&why))?
@@ -198,7 +199,7 @@ impl<'a> Cursor<'a> {
                     batches::check_crc((header, bytes.clone()))
                         .map_err(|why| self.failure(&why))?;
                 }
-                let (fate, _) = fates.of(&header, &bytes);
+                let (txn_status, _) = tracker.next_status(&header, &bytes);
                 if header.last_offset() < self.next {
                     continue;
                 }
@@ -206,7 +207,7 @@ impl<'a> Cursor<'a> {
                 let has_data = !header.is_control() && header.records_count != 0;
                 if has_data && header.base_offset < self.range.end {
                     self.batches
-                        .push_back((header, bytes, fate == Fate::Aborted));
+                        .push_back((header, bytes, txn_status == TxnStatus::Aborted));
                 }
             }
         }
@@ -215,8 +216,9 @@ impl<'a> Cursor<'a> {
 
     fn decode(&mut self, batch: &Batch, is_aborted: bool) -> anyhow::Result<()> {
         let header = batch.header();
-        let plain = unpack(header, &batch.bytes().slice(HEADER_LEN..), UNPACKED_MAX)?;
-        for record in Records::unpacked(header, &plain)? {
+        let decompressed =
+            decompress(header, &batch.bytes().slice(HEADER_LEN..), DECOMPRESSED_MAX)?;
+        for record in Records::decompressed(header, &decompressed)? {
             let record = record?;
             let offset = header
                 .base_offset
@@ -225,8 +227,8 @@ impl<'a> Cursor<'a> {
                 self.entries.push_back(Entry {
                     offset,
                     timestamp: record.timestamp,
-                    key: record.key.map(|key| plain.slice_ref(key)),
-                    value: record.value.map(|value| plain.slice_ref(value)),
+                    key: record.key.map(|key| decompressed.slice_ref(key)),
+                    value: record.value.map(|value| decompressed.slice_ref(value)),
                     headers: hash(record.headers().flat_map(|(key, value)| [Some(key), value])),
                     is_aborted,
                 });

@@ -16,30 +16,30 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Encodable as _;
 use serde::Serialize;
 
-use super::topics::{Place, text};
-use super::{Client, Key};
+use super::topics::{PartitionId, str_bytes};
+use super::{Client, CoordinatorKey};
 use crate::output::{Failure, check};
 
 /// Returned by DescribeGroups v6 for an unknown group.
-const NOT_FOUND: i16 = 69;
+const GROUP_ID_NOT_FOUND: i16 = 69;
 /// Returned by a broker whose `group.version` is 0.
-const PROTOCOL_OFF: i16 = 35;
+const UNSUPPORTED_VERSION: i16 = 35;
 /// The last version that identifies topics by name; later ones use topic IDs.
-const COMMIT_BY_NAME: i16 = 9;
+const COMMIT_VERSION_MAX: i16 = 9;
 
 /// A group of either type as its coordinator sees it. A missing one is in state Dead.
 pub(crate) async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup, Failure> {
-    let answer = client
+    let response = client
         .call_coordinator(
-            Key::Group(group),
-            |_| DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]),
-            |answer| answer.groups.first().map_or(0, |group| group.error_code),
+            CoordinatorKey::Group(group),
+            |_| DescribeGroupsRequest::default().with_groups(vec![GroupId(str_bytes(group))]),
+            |response| response.groups.first().map_or(0, |group| group.error_code),
         )
         .await?;
-    let described = answer.groups.into_iter().next();
-    let missing = || Failure::Refused(format!("the response omits group {group}"));
+    let described = response.groups.into_iter().next();
+    let missing = || Failure::Rejected(format!("the response omits group {group}"));
     let described = described.ok_or_else(missing)?;
-    if described.error_code != NOT_FOUND {
+    if described.error_code != GROUP_ID_NOT_FOUND {
         check(described.error_code, || format!("group {group}"))?;
     }
     if described.group_state.as_str() == "Dead" {
@@ -55,20 +55,25 @@ async fn describe_consumers(
     client: &mut Client,
     group: &str,
 ) -> Result<Option<DescribedGroup>, Failure> {
-    let (_, coordinator) = client.coordinator(Key::Group(group)).await?;
+    let (_, coordinator) = client.coordinator(CoordinatorKey::Group(group)).await?;
     let versions = client.versions(&coordinator).await?;
     if !versions.contains_key(&(ApiKey::ConsumerGroupDescribe as i16)) {
         return Ok(None);
     }
-    let answer = client
+    let response = client
         .call_coordinator(
-            Key::Group(group),
-            |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![text(group).into()]),
-            |answer| answer.groups.first().map_or(0, |group| group.error_code),
+            CoordinatorKey::Group(group),
+            |_| {
+                ConsumerGroupDescribeRequest::default()
+                    .with_group_ids(vec![str_bytes(group).into()])
+            },
+            |response| response.groups.first().map_or(0, |group| group.error_code),
         )
         .await?;
-    let mut groups = answer.groups.into_iter();
-    let Some(found) = groups.find(|it| !matches!(it.error_code, NOT_FOUND | PROTOCOL_OFF)) else {
+    let mut groups = response.groups.into_iter();
+    let Some(found) =
+        groups.find(|it| !matches!(it.error_code, GROUP_ID_NOT_FOUND | UNSUPPORTED_VERSION))
+    else {
         return Ok(None);
     };
     check(found.error_code, || format!("group {group}"))?;
@@ -114,29 +119,31 @@ pub(crate) async fn committed(
     client: &mut Client,
     group: &str,
     stable: bool,
-) -> Result<BTreeMap<Place, Committed>, Failure> {
-    let answer = client
+) -> Result<BTreeMap<PartitionId, Committed>, Failure> {
+    let response = client
         .call_coordinator(
-            Key::Group(group),
+            CoordinatorKey::Group(group),
             |version| {
                 let request =
                     OffsetFetchRequest::default().with_require_stable(stable && version >= 7);
                 if version >= 8 {
-                    let mut asked = OffsetFetchRequestGroup::default();
-                    asked.group_id = GroupId(text(group));
-                    asked.topics = None;
-                    asked.member_epoch = -1;
-                    request.with_groups(vec![asked])
+                    let mut entry = OffsetFetchRequestGroup::default();
+                    entry.group_id = GroupId(str_bytes(group));
+                    entry.topics = None;
+                    entry.member_epoch = -1;
+                    request.with_groups(vec![entry])
                 } else {
                     request
-                        .with_group_id(GroupId(text(group)))
+                        .with_group_id(GroupId(str_bytes(group)))
                         .with_topics(None)
                 }
             },
-            fetch_code,
+            offset_fetch_error,
         )
         .await?;
-    check(fetch_code(&answer), || format!("offsets of group {group}"))?;
+    check(offset_fetch_error(&response), || {
+        format!("offsets of group {group}")
+    })?;
     let mut offsets = BTreeMap::new();
     // The versions have different types with the same fields.
     macro_rules! keep {
@@ -157,14 +164,14 @@ pub(crate) async fn committed(
             }
         };
     }
-    keep!(answer.groups.iter().flat_map(|group| &group.topics));
-    keep!(&answer.topics);
+    keep!(response.groups.iter().flat_map(|group| &group.topics));
+    keep!(&response.topics);
     Ok(offsets)
 }
 
-fn fetch_code(answer: &OffsetFetchResponse) -> i16 {
-    let group = answer.groups.first().map(|group| group.error_code);
-    group.unwrap_or(answer.error_code)
+fn offset_fetch_error(response: &OffsetFetchResponse) -> i16 {
+    let group = response.groups.first().map(|group| group.error_code);
+    group.unwrap_or(response.error_code)
 }
 
 /// Commits offsets for a group without members. Returns the rejected partitions with their error
@@ -172,8 +179,8 @@ fn fetch_code(answer: &OffsetFetchResponse) -> i16 {
 pub(crate) async fn commit(
     client: &mut Client,
     group: &str,
-    offsets: impl IntoIterator<Item = (&Place, i64, &str)>,
-) -> Result<BTreeMap<Place, i16>, Failure> {
+    offsets: impl IntoIterator<Item = (&PartitionId, i64, &str)>,
+) -> Result<BTreeMap<PartitionId, i16>, Failure> {
     let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
     for ((topic, partition), offset, metadata) in offsets {
         topics.entry(topic).or_default().push(
@@ -181,31 +188,31 @@ pub(crate) async fn commit(
                 .with_partition_index(*partition)
                 .with_committed_offset(offset)
                 .with_committed_leader_epoch(-1)
-                .with_committed_metadata(Some(text(metadata))),
+                .with_committed_metadata(Some(str_bytes(metadata))),
         );
     }
     let topics: Vec<OffsetCommitRequestTopic> = topics
         .into_iter()
         .map(|(name, partitions)| {
             OffsetCommitRequestTopic::default()
-                .with_name(TopicName(text(name)))
+                .with_name(TopicName(str_bytes(name)))
                 .with_partitions(partitions)
         })
         .collect();
-    let codes = |answer: &kafka_protocol::messages::OffsetCommitResponse| {
-        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    let codes = |response: &kafka_protocol::messages::OffsetCommitResponse| {
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         partitions
             .map(|p| p.error_code)
             .find(|code| *code != 0)
             .unwrap_or(0)
     };
-    let answer = client
+    let response = client
         .call_coordinator_upto(
-            Key::Group(group),
-            COMMIT_BY_NAME,
+            CoordinatorKey::Group(group),
+            COMMIT_VERSION_MAX,
             |_| {
                 OffsetCommitRequest::default()
-                    .with_group_id(GroupId(text(group)))
+                    .with_group_id(GroupId(str_bytes(group)))
                     .with_generation_id_or_member_epoch(-1)
                     .with_retention_time_ms(-1)
                     .with_topics(topics.clone())
@@ -213,19 +220,19 @@ pub(crate) async fn commit(
             codes,
         )
         .await?;
-    let mut refused = BTreeMap::new();
-    for topic in &answer.topics {
+    let mut rejected = BTreeMap::new();
+    for topic in &response.topics {
         let partitions = topic.partitions.iter().filter(|p| p.error_code != 0);
         let name = topic.name.to_string();
-        refused.extend(partitions.map(|p| ((name.clone(), p.partition_index), p.error_code)));
+        rejected.extend(partitions.map(|p| ((name.clone(), p.partition_index), p.error_code)));
     }
-    Ok(refused)
+    Ok(rejected)
 }
 
 /// A group as ListGroups reports it.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Listed {
+pub(crate) struct GroupListing {
     pub(crate) group: String,
     pub(crate) state: String,
     #[serde(rename = "type")]
@@ -238,13 +245,13 @@ pub(crate) async fn list(
     client: &mut Client,
     states: &[String],
     types: &[String],
-) -> Result<Vec<Listed>, Failure> {
+) -> Result<Vec<GroupListing>, Failure> {
     let mut rows = Vec::new();
-    let words = |words: &[String]| words.iter().map(|word| text(word)).collect::<Vec<_>>();
+    let words = |words: &[String]| words.iter().map(|word| str_bytes(word)).collect::<Vec<_>>();
     for broker in client.brokers().await?.into_values() {
         let mut unsupported = None;
-        let answer = client
-            .call_loaded(
+        let response = client
+            .call_when_loaded(
                 &broker,
                 |version| {
                     let mut request = ListGroupsRequest::default();
@@ -260,18 +267,18 @@ pub(crate) async fn list(
                     }
                     request
                 },
-                |answer| answer.error_code,
+                |response| response.error_code,
             )
             .await?;
         if let Some(flag) = unsupported {
-            return Err(Failure::Refused(format!(
+            return Err(Failure::Rejected(format!(
                 "{broker} does not support {flag}"
             )));
         }
-        check(answer.error_code, || {
+        check(response.error_code, || {
             format!("failed to list groups on {broker}")
         })?;
-        rows.extend(answer.groups.iter().map(|group| Listed {
+        rows.extend(response.groups.iter().map(|group| GroupListing {
             group: group.group_id.to_string(),
             state: group.group_state.to_string(),
             kind: group.group_type.to_string(),

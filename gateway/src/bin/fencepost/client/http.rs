@@ -20,11 +20,11 @@ use super::security::Tls;
 use crate::output::Failure;
 
 /// Longest response that is read, bytes.
-const ANSWER_LEN_MAX: u64 = 8 << 20;
+const RESPONSE_LEN_MAX: u64 = 8 << 20;
 
 /// An HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     /// HTTP's status code.
     pub(crate) status: u16,
     /// The response headers.
@@ -33,16 +33,20 @@ pub(crate) struct Answer {
     pub(crate) body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     /// The value of a header.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 }
 
-/// Sends a GET for `path` to `address`, with `patience` as the timeout.
-pub(crate) async fn get(address: &str, path: &str, patience: Duration) -> Result<Answer, Failure> {
-    send(address, Request::get(path), String::new(), patience).await
+/// Sends a GET for `path` to `address`, with `timeout` as the timeout.
+pub(crate) async fn get(
+    address: &str,
+    path: &str,
+    timeout: Duration,
+) -> Result<HttpResponse, Failure> {
+    send(address, Request::get(path), String::new(), timeout).await
 }
 
 /// Like [`get`], for any request.
@@ -50,19 +54,19 @@ pub(crate) async fn send(
     address: &str,
     head: Builder,
     body: String,
-    patience: Duration,
-) -> Result<Answer, Failure> {
-    let (late, mut text) = (Env::real().clock.sleep(patience), Vec::new());
+    timeout: Duration,
+) -> Result<HttpResponse, Failure> {
+    let (timer, mut text) = (Env::real().clock.sleep(timeout), Vec::new());
     let keep = |chunk: &[u8]| {
         text.extend_from_slice(chunk);
         ControlFlow::Continue(())
     };
     let (status, headers) = tokio::select! {
         biased;
-        head = Box::pin(stream(address, (head, body), ANSWER_LEN_MAX, keep)) => head,
-        () = late => Err(Failure::TimedOut(format!("{address}: no response within {patience:?}"))),
+        head = Box::pin(stream(address, (head, body), RESPONSE_LEN_MAX, keep)) => head,
+        () = timer => Err(Failure::TimedOut(format!("{address}: no response within {timeout:?}"))),
     }?;
-    Ok(Answer {
+    Ok(HttpResponse {
         status,
         headers,
         body: String::from_utf8_lossy(&text).into_owned(),
@@ -75,7 +79,7 @@ pub(crate) async fn stream(
     address: &str,
     (head, body): (Builder, String),
     len_max: u64,
-    take: impl FnMut(&[u8]) -> ControlFlow<()>,
+    on_chunk: impl FnMut(&[u8]) -> ControlFlow<()>,
 ) -> Result<(u16, HeaderMap), Failure> {
     let failed = |why: &dyn std::fmt::Display| {
         Failure::Unreachable(format!("failed to reach the admin port {address}: {why}"))
@@ -98,8 +102,8 @@ pub(crate) async fn stream(
         .map_err(|error| failed(&error))?;
     let (reader, writer) = tokio::io::split(stream);
     let limited = tokio::io::join(reader.take(len_max), writer);
-    let answer = exchange(limited, request, take).await;
-    answer.map_err(|error| match io_cause(&error) {
+    let result = exchange(limited, request, on_chunk).await;
+    result.map_err(|error| match io_cause(&error) {
         Some(cause) => failed(cause),
         None => failed(&"not an HTTP response; check that this is the admin port, or try https://"),
     })
@@ -108,13 +112,13 @@ pub(crate) async fn stream(
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<String>,
-    mut take: impl FnMut(&[u8]) -> ControlFlow<()>,
+    mut on_chunk: impl FnMut(&[u8]) -> ControlFlow<()>,
 ) -> hyper::Result<(u16, HeaderMap)> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let response = async move {
         let (head, mut frames) = sender.send_request(request).await?.into_parts();
         while let Some(frame) = frames.frame().await {
-            match frame.map(|frame| take(&frame.into_data().unwrap_or_default())) {
+            match frame.map(|frame| on_chunk(&frame.into_data().unwrap_or_default())) {
                 Ok(ControlFlow::Continue(())) => {}
                 // The status is still valid if the size limit or the server cut the body short.
                 Err(error) if !is_truncation(&error) => return Err(error),
@@ -124,8 +128,8 @@ async fn exchange(
         Ok((head.status.as_u16(), head.headers))
     };
     // Connection errors also fail the response, so the connection's own result is redundant.
-    let (answer, _closed) = tokio::join!(response, connection);
-    answer
+    let (result, _closed) = tokio::join!(response, connection);
+    result
 }
 
 fn io_cause(error: &hyper::Error) -> Option<&io::Error> {
@@ -144,7 +148,7 @@ mod tests {
     use super::*;
 
     /// Sends a request to a server that writes `response` and closes the connection.
-    async fn get_from_mock(response: &str) -> Result<Answer, Failure> {
+    async fn get_from_mock(response: &str) -> Result<HttpResponse, Failure> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server = async {
@@ -165,11 +169,11 @@ mod tests {
     #[tokio::test]
     async fn response_has_status_headers_and_body() {
         let response = "HTTP/1.1 503 Service Unavailable\r\nDate: x\r\nA:b\r\n\r\nhm\n";
-        let answer = get_from_mock(response).await.unwrap();
-        assert_eq!((answer.status, answer.body.as_str()), (503, "hm\n"));
-        assert_eq!(answer.header("date"), Some("x"));
-        assert_eq!(answer.header("a"), Some("b"));
-        assert_eq!(answer.header("b"), None);
+        let result = get_from_mock(response).await.unwrap();
+        assert_eq!((result.status, result.body.as_str()), (503, "hm\n"));
+        assert_eq!(result.header("date"), Some("x"));
+        assert_eq!(result.header("a"), Some("b"));
+        assert_eq!(result.header("b"), None);
     }
 
     #[tokio::test]
@@ -194,15 +198,15 @@ mod tests {
     async fn long_response_is_truncated() {
         let head = "HTTP/1.1 200 OK\r\nContent-Length: 9000000\r\n\r\n";
         let response = head.to_owned() + &"x".repeat(9_000_000);
-        let answer = get_from_mock(&response).await.unwrap();
-        assert_eq!((head.len() + answer.body.len()) as u64, ANSWER_LEN_MAX);
+        let result = get_from_mock(&response).await.unwrap();
+        assert_eq!((head.len() + result.body.len()) as u64, RESPONSE_LEN_MAX);
     }
 
     #[tokio::test]
     async fn silent_server_times_out() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let answer = get(&address, "/livez", Duration::from_millis(20)).await;
-        assert!(matches!(answer, Err(Failure::TimedOut(_))), "{answer:?}");
+        let result = get(&address, "/livez", Duration::from_millis(20)).await;
+        assert!(matches!(result, Err(Failure::TimedOut(_))), "{result:?}");
     }
 }

@@ -8,9 +8,9 @@ pub(crate) mod batches;
 pub(crate) mod configs;
 mod connection;
 pub(crate) mod cursor;
-pub(crate) mod ends;
 pub(crate) mod groups;
 pub(crate) mod http;
+pub(crate) mod list_offsets;
 pub(crate) mod remote;
 pub(crate) mod security;
 pub(crate) mod topics;
@@ -34,31 +34,31 @@ use crate::output::{Failure, check};
 
 pub(crate) const CLIENT_ID: &str = "fencepost";
 /// The backoff after a retriable error.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// The default of `--timeout`.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Returned while the coordinator loads its state.
-const LOADING: i16 = 14;
+const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR.
-const COORDINATOR_MOVES: [i16; 3] = [LOADING, 15, 16];
+const COORDINATOR_ERRORS: [i16; 3] = [COORDINATOR_LOAD_IN_PROGRESS, 15, 16];
 /// Returned while the previous transaction is still completing.
-const NOT_FINISHED: i16 = 51;
+const CONCURRENT_TRANSACTIONS: i16 = 51;
 
 /// Whether Kafka defines this error code as retriable.
-pub(crate) fn passes(code: i16) -> bool {
+pub(crate) fn is_retriable(code: i16) -> bool {
     ResponseError::try_from_code(code).is_some_and(|error| error.is_retriable())
 }
 
 /// A coordinator key, as in FindCoordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Key<'a> {
+pub(crate) enum CoordinatorKey<'a> {
     /// A consumer group.
     Group(&'a str),
     /// A transactional id.
     Transaction(&'a str),
 }
 
-impl Key<'_> {
+impl CoordinatorKey<'_> {
     fn name(self) -> StrBytes {
         let (Self::Group(name) | Self::Transaction(name)) = self;
         StrBytes::from_string(name.to_owned())
@@ -72,13 +72,13 @@ impl Key<'_> {
     }
 
     /// Whether this error code is retriable for this key type.
-    fn passes(self, code: i16) -> bool {
-        let finishes = matches!(self, Self::Transaction(_)) && code == NOT_FINISHED;
-        finishes || COORDINATOR_MOVES.contains(&code)
+    fn is_retriable(self, code: i16) -> bool {
+        let is_completing = matches!(self, Self::Transaction(_)) && code == CONCURRENT_TRANSACTIONS;
+        is_completing || COORDINATOR_ERRORS.contains(&code)
     }
 }
 
-impl fmt::Display for Key<'_> {
+impl fmt::Display for CoordinatorKey<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Group(name) => write!(f, "group {name}"),
@@ -128,7 +128,7 @@ impl Connect {
 pub(crate) struct Client {
     bootstrap: Vec<String>,
     security: Security,
-    patience: Duration,
+    timeout: Duration,
     clock: Arc<dyn Clock>,
     connections: BTreeMap<String, Connection>,
 }
@@ -144,7 +144,7 @@ impl Client {
         Self {
             bootstrap: split_addresses(listed.map_or("127.0.0.1:9092", String::as_str)),
             security,
-            patience: connect.timeout().unwrap_or(TIMEOUT),
+            timeout: connect.timeout().unwrap_or(TIMEOUT),
             clock: Env::real().clock,
             connections: BTreeMap::new(),
         }
@@ -155,7 +155,7 @@ impl Client {
         Self {
             bootstrap: self.bootstrap.clone(),
             security: self.security.clone(),
-            patience: self.patience,
+            timeout: self.timeout,
             clock: Arc::clone(&self.clock),
             connections: BTreeMap::new(),
         }
@@ -167,7 +167,7 @@ impl Client {
     }
 
     /// Adds brokers to the bootstrap list, so that the client outlives those it started with.
-    pub(crate) fn remember<'a>(&mut self, brokers: impl IntoIterator<Item = &'a String>) {
+    pub(crate) fn add_bootstrap<'a>(&mut self, brokers: impl IntoIterator<Item = &'a String>) {
         for broker in brokers {
             if !self.bootstrap.contains(broker) {
                 self.bootstrap.push(broker.clone());
@@ -196,18 +196,18 @@ impl Client {
             Some(address) => address.to_owned(),
             None => self.bootstrap().await?,
         };
-        let (clock, patience) = (Arc::clone(&self.clock), self.patience);
-        let answer = async {
+        let (clock, timeout) = (Arc::clone(&self.clock), self.timeout);
+        let response = async {
             let connection = self.connection(&address).await?;
             let version = connection.version::<R>(max)?;
             connection.call(&build(version), version).await
         };
-        let answer = within(&clock, patience, &address, answer).await;
-        if answer.is_err() {
+        let response = with_timeout(&clock, timeout, &address, response).await;
+        if response.is_err() {
             // A late response would be mistaken for the response to the next request.
             self.connections.remove(&address);
         }
-        answer
+        response
     }
 
     /// Sends a Metadata request.
@@ -229,23 +229,23 @@ impl Client {
     }
 
     /// The timeout of one request.
-    pub(crate) fn patience(&self) -> Duration {
-        self.patience
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// How long a request is retried. One that timed out still gets another attempt, because its
     /// broker may have been replaced.
-    pub(crate) fn retry_time(&self) -> Duration {
-        self.patience * 3 / 2
+    pub(crate) fn retry_timeout(&self) -> Duration {
+        self.timeout * 3 / 2
     }
 
     /// The timeout as a request carries it, in milliseconds.
-    pub(crate) fn patience_ms(&self) -> i32 {
-        i32::try_from(self.patience.as_millis()).unwrap_or(i32::MAX)
+    pub(crate) fn timeout_ms(&self) -> i32 {
+        i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
     /// Sleeps before a retry.
-    pub(crate) async fn pause(&self, time: Duration) {
+    pub(crate) async fn sleep(&self, time: Duration) {
         self.clock.sleep(time).await;
     }
 
@@ -254,9 +254,9 @@ impl Client {
         &mut self,
         address: &str,
     ) -> Result<BTreeMap<i16, (i16, i16)>, Failure> {
-        let (clock, patience) = (Arc::clone(&self.clock), self.patience);
+        let (clock, timeout) = (Arc::clone(&self.clock), self.timeout);
         let connected = async { Ok(self.connection(address).await?.versions.clone()) };
-        within(&clock, patience, address, connected).await
+        with_timeout(&clock, timeout, address, connected).await
     }
 
     /// The address of every broker, by node ID.
@@ -273,26 +273,32 @@ impl Client {
 
     /// The node ID and address of a coordinator. Retries while there is none, because Kafka creates
     /// the coordinator's internal topic on first use.
-    pub(crate) async fn coordinator(&mut self, key: Key<'_>) -> Result<(i32, String), Failure> {
-        let late = self.monotonic() + self.patience;
+    pub(crate) async fn coordinator(
+        &mut self,
+        key: CoordinatorKey<'_>,
+    ) -> Result<(i32, String), Failure> {
+        let deadline = self.monotonic() + self.timeout;
         loop {
             let (code, node, address) = self.find_coordinator(key).await?;
-            if !COORDINATOR_MOVES.contains(&code) || self.monotonic() >= late {
+            if !COORDINATOR_ERRORS.contains(&code) || self.monotonic() >= deadline {
                 check(code, || format!("coordinator of {key}"))?;
                 return Ok((node, address));
             }
-            self.pause(RETRY_PAUSE).await;
+            self.sleep(RETRY_BACKOFF).await;
         }
     }
 
-    async fn find_coordinator(&mut self, key: Key<'_>) -> Result<(i16, i32, String), Failure> {
-        let answer = self
+    async fn find_coordinator(
+        &mut self,
+        key: CoordinatorKey<'_>,
+    ) -> Result<(i16, i32, String), Failure> {
+        let response = self
             .call(None, |version| {
                 let request = FindCoordinatorRequest::default();
                 // Version 0 supports only groups and has no key type field.
                 let request = match key {
-                    Key::Group(_) => request,
-                    Key::Transaction(_) => request.with_key_type(key.kind()),
+                    CoordinatorKey::Group(_) => request,
+                    CoordinatorKey::Transaction(_) => request.with_key_type(key.kind()),
                 };
                 if version >= 4 {
                     request.with_coordinator_keys(vec![key.name()])
@@ -301,9 +307,14 @@ impl Client {
                 }
             })
             .await?;
-        let (code, node, host, port) = match answer.coordinators.first() {
+        let (code, node, host, port) = match response.coordinators.first() {
             Some(found) => (found.error_code, found.node_id, &found.host, found.port),
-            None => (answer.error_code, answer.node_id, &answer.host, answer.port),
+            None => (
+                response.error_code,
+                response.node_id,
+                &response.host,
+                response.port,
+            ),
         };
         Ok((code, node.0, format!("{}:{port}", host.as_str())))
     }
@@ -312,7 +323,7 @@ impl Client {
     /// the coordinator is moving or loading, or that a transaction is still completing.
     pub(crate) async fn call_coordinator<R: Request>(
         &mut self,
-        key: Key<'_>,
+        key: CoordinatorKey<'_>,
         build: impl Fn(i16) -> R,
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, Failure> {
@@ -322,41 +333,41 @@ impl Client {
     /// Like [`Self::call_coordinator`], but limits the version to `max`.
     pub(crate) async fn call_coordinator_upto<R: Request>(
         &mut self,
-        key: Key<'_>,
+        key: CoordinatorKey<'_>,
         max: i16,
         build: impl Fn(i16) -> R,
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, Failure> {
-        let (clock, patience) = (Arc::clone(&self.clock), self.patience);
-        let again = async {
+        let (clock, timeout) = (Arc::clone(&self.clock), self.timeout);
+        let retry_loop = async {
             loop {
                 let (_, coordinator) = self.coordinator(key).await?;
-                let answer = self.call_upto(Some(&coordinator), max, &build).await?;
-                if !key.passes(code(&answer)) {
-                    return Ok(answer);
+                let response = self.call_upto(Some(&coordinator), max, &build).await?;
+                if !key.is_retriable(code(&response)) {
+                    return Ok(response);
                 }
-                self.clock.sleep(RETRY_PAUSE).await;
+                self.clock.sleep(RETRY_BACKOFF).await;
             }
         };
         let what = format!("coordinator of {key}");
-        within(&clock, patience, &what, again).await
+        with_timeout(&clock, timeout, &what, retry_loop).await
     }
 
     /// Sends a request to a broker, and retries while `code` extracts `COORDINATOR_LOAD_IN_PROGRESS
     /// (14)`.
-    pub(crate) async fn call_loaded<R: Request>(
+    pub(crate) async fn call_when_loaded<R: Request>(
         &mut self,
         address: &str,
         mut build: impl FnMut(i16) -> R,
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, Failure> {
-        let late = self.monotonic() + self.patience;
+        let deadline = self.monotonic() + self.timeout;
         loop {
-            let answer = self.call(Some(address), &mut build).await?;
-            if !COORDINATOR_MOVES.contains(&code(&answer)) || self.monotonic() >= late {
-                return Ok(answer);
+            let response = self.call(Some(address), &mut build).await?;
+            if !COORDINATOR_ERRORS.contains(&code(&response)) || self.monotonic() >= deadline {
+                return Ok(response);
             }
-            self.pause(RETRY_PAUSE).await;
+            self.sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -383,7 +394,7 @@ impl Client {
         });
         let first = async { select_ok(attempts).await.map(|(first, _)| first) };
         let (address, connection) =
-            within(&self.clock, self.patience, &listed.join(","), first).await?;
+            with_timeout(&self.clock, self.timeout, &listed.join(","), first).await?;
         self.connections.insert(address.clone(), connection);
         Ok(address)
     }
@@ -405,17 +416,17 @@ fn split_addresses(list: &str) -> Vec<String> {
     bare.map(str::to_owned).collect()
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     clock: &Arc<dyn Clock>,
-    patience: Duration,
+    timeout: Duration,
     what: &str,
-    answer: impl Future<Output = Result<T, Failure>>,
+    response: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    let late = clock.sleep(patience);
+    let timer = clock.sleep(timeout);
     tokio::select! {
         biased;
         // Boxed, because some responses are large.
-        answer = Box::pin(answer) => answer,
-        () = late => Err(Failure::TimedOut(format!("{what}: no response within {patience:?}"))),
+        response = Box::pin(response) => response,
+        () = timer => Err(Failure::TimedOut(format!("{what}: no response within {timeout:?}"))),
     }
 }

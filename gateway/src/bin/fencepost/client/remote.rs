@@ -14,17 +14,17 @@ use kafka_protocol::messages::{FetchRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::ends::{self, EARLIEST, Isolation, LATEST};
-use super::topics::{Cluster, Place, text};
-use super::{Client, Connect, RETRY_PAUSE, passes};
-use crate::output::{Failure, check, check_said};
+use super::list_offsets::{self, EARLIEST, Isolation, LATEST};
+use super::topics::{Cluster, PartitionId, str_bytes};
+use super::{Client, Connect, RETRY_BACKOFF, is_retriable};
+use crate::output::{Failure, check, check_with_message};
 
 /// Bytes of a Fetch response, unless its first batch is larger.
 const FETCH_LEN: i32 = 4 << 20;
 /// How long a Fetch waits for new records.
 const POLL_WAIT_MS: i32 = 100;
 /// From this version on, Produce and Fetch name topics by id.
-const BY_ID: i16 = 13;
+const TOPIC_ID_VERSION: i16 = 13;
 /// The error code that callers handle themselves.
 pub(crate) const OFFSET_OUT_OF_RANGE: i16 = 1;
 const UNKNOWN_TOPIC: i16 = 3;
@@ -32,9 +32,9 @@ const LEADER_NOT_AVAILABLE: i16 = 5;
 const OFFSET_NOT_AVAILABLE: i16 = 78;
 
 /// An outcome for each partition.
-pub(crate) type Each<T> = BTreeMap<Place, Result<T, Failure>>;
+pub(crate) type PerPartition<T> = BTreeMap<PartitionId, Result<T, Failure>>;
 /// A partition's error code, error message and result.
-type Reply<T> = (Place, i16, Option<StrBytes>, T);
+type Reply<T> = (PartitionId, i16, Option<StrBytes>, T);
 
 /// The offsets that delimit a partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -91,13 +91,13 @@ impl Remote {
     }
 
     async fn refresh_once(&mut self) -> Result<(), Failure> {
-        let cluster = Cluster::look(&mut self.client, None, false).await?;
+        let cluster = Cluster::load(&mut self.client, None, false).await?;
         self.adopt(cluster)
     }
 
     pub(crate) async fn refresh(&mut self) -> Result<(), Failure> {
         let cluster = self
-            .persist(async |client| Cluster::look(client, None, false).await)
+            .with_retries(async |client| Cluster::load(client, None, false).await)
             .await?;
         self.adopt(cluster)
     }
@@ -105,94 +105,100 @@ impl Remote {
     fn adopt(&mut self, cluster: Cluster) -> Result<(), Failure> {
         let (old, new) = (&self.cluster.id, &cluster.id);
         if !old.is_empty() && old != new {
-            return Err(Failure::Refused(format!(
+            return Err(Failure::Rejected(format!(
                 "cluster {old} was replaced by cluster {new}"
             )));
         }
-        self.client.remember(cluster.brokers.values());
+        self.client.add_bootstrap(cluster.brokers.values());
         self.cluster = Rc::new(cluster);
         Ok(())
     }
 
     /// The retry deadline. It allows another attempt after a request has timed out.
     pub(crate) fn deadline(&self) -> Duration {
-        self.client.monotonic() + self.client.patience() * 3 / 2
+        self.client.monotonic() + self.client.timeout() * 3 / 2
     }
 
     /// Retries `ask` while it loses its connection.
-    pub(crate) async fn persist<T>(
+    pub(crate) async fn with_retries<T>(
         &mut self,
-        ask: impl AsyncFn(&mut Client) -> Result<T, Failure>,
+        send: impl AsyncFn(&mut Client) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let late = self.deadline();
+        let deadline = self.deadline();
         loop {
-            match Box::pin(ask(&mut self.client)).await {
+            match Box::pin(send(&mut self.client)).await {
                 Err(failure)
-                    if failure.is_of_the_connection() && self.client.monotonic() < late =>
+                    if failure.is_connection_error() && self.client.monotonic() < deadline =>
                 {
-                    self.client.pause(RETRY_PAUSE).await;
+                    self.client.sleep(RETRY_BACKOFF).await;
                 }
                 outcome => return outcome,
             }
         }
     }
 
-    /// Sends requests to the leaders of `places`, and retries the partitions with retriable errors.
-    async fn each<T>(
+    /// Sends requests to the leaders of `tps`, and retries the partitions with retriable errors.
+    async fn call_leaders<T>(
         &mut self,
-        mut places: Vec<&Place>,
-        ask: impl AsyncFn(&mut Client, &Cluster, &str, &[&Place]) -> Result<Vec<Reply<T>>, Failure>,
-    ) -> Each<T> {
-        let (mut outcomes, late) = (Each::new(), self.deadline());
+        mut tps: Vec<&PartitionId>,
+        send: impl AsyncFn(
+            &mut Client,
+            &Cluster,
+            &str,
+            &[&PartitionId],
+        ) -> Result<Vec<Reply<T>>, Failure>,
+    ) -> PerPartition<T> {
+        let (mut outcomes, deadline) = (PerPartition::new(), self.deadline());
         loop {
-            let (cluster, mut again) = (Rc::clone(&self.cluster), BTreeMap::new());
-            let mut by_leader: BTreeMap<&str, Vec<&Place>> = BTreeMap::new();
-            for place in &places {
-                match cluster.leader(place) {
-                    Ok(leader) => by_leader.entry(leader).or_default().push(place),
+            let (cluster, mut retriable) = (Rc::clone(&self.cluster), BTreeMap::new());
+            let mut by_leader: BTreeMap<&str, Vec<&PartitionId>> = BTreeMap::new();
+            for tp in &tps {
+                match cluster.leader(tp) {
+                    Ok(leader) => by_leader.entry(leader).or_default().push(tp),
                     // It has been deleted.
-                    Err(_) if !cluster.topics.contains_key(&place.0) => {
-                        let unknown = check(UNKNOWN_TOPIC, || format!("topic {}", place.0)).err();
-                        outcomes.extend(unknown.map(|it| ((*place).clone(), Err(it))));
+                    Err(_) if !cluster.topics.contains_key(&tp.0) => {
+                        let unknown = check(UNKNOWN_TOPIC, || format!("topic {}", tp.0)).err();
+                        outcomes.extend(unknown.map(|it| ((*tp).clone(), Err(it))));
                     }
                     Err(why) => {
                         let leaderless = check(LEADER_NOT_AVAILABLE, || why.to_string()).err();
-                        again.extend(leaderless.map(|it| ((*place).clone(), Err(it))));
+                        retriable.extend(leaderless.map(|it| ((*tp).clone(), Err(it))));
                     }
                 }
             }
-            for (leader, led) in by_leader {
-                let replies = Box::pin(ask(&mut self.client, &cluster, leader, &led)).await;
+            for (leader, leader_tps) in by_leader {
+                let replies = Box::pin(send(&mut self.client, &cluster, leader, &leader_tps)).await;
                 let replies = replies.unwrap_or_else(|failure| {
-                    let to = if failure.is_of_the_connection() {
-                        &mut again
+                    let to = if failure.is_connection_error() {
+                        &mut retriable
                     } else {
                         &mut outcomes
                     };
                     to.extend(
-                        led.iter()
-                            .map(|place| ((*place).clone(), Err(failure.clone()))),
+                        leader_tps
+                            .iter()
+                            .map(|tp| ((*tp).clone(), Err(failure.clone()))),
                     );
                     Vec::new()
                 });
-                for (place, code, message, value) in replies {
+                for (tp, code, message, value) in replies {
                     let code = if code == OFFSET_OUT_OF_RANGE { 0 } else { code };
-                    let what = || format!("{}-{} on {leader}", place.0, place.1);
-                    let outcome = check_said(code, message.as_ref(), what).map(|()| value);
-                    let to = if passes(code) {
-                        &mut again
+                    let what = || format!("{}-{} on {leader}", tp.0, tp.1);
+                    let outcome = check_with_message(code, message.as_ref(), what).map(|()| value);
+                    let to = if is_retriable(code) {
+                        &mut retriable
                     } else {
                         &mut outcomes
                     };
-                    to.insert(place, outcome);
+                    to.insert(tp, outcome);
                 }
             }
-            if again.is_empty() || self.client.monotonic() >= late {
-                outcomes.append(&mut again);
+            if retriable.is_empty() || self.client.monotonic() >= deadline {
+                outcomes.append(&mut retriable);
                 return outcomes;
             }
-            places.retain(|place| again.contains_key(*place));
-            self.client.pause(RETRY_PAUSE).await;
+            tps.retain(|tp| retriable.contains_key(*tp));
+            self.client.sleep(RETRY_BACKOFF).await;
             // If this fails, so does the next attempt, with the better message.
             self.refresh_once().await.unwrap_or_default();
         }
@@ -202,55 +208,58 @@ impl Remote {
     /// partition.
     pub(crate) async fn bounds<'a>(
         &mut self,
-        places: impl IntoIterator<Item = &'a Place>,
-    ) -> Each<Bounds> {
-        let ask = async |client: &mut Client, _: &Cluster, leader: &str, led: &[&Place]| {
-            let leaders = led
-                .iter()
-                .map(|place| ((*place).clone(), leader.to_owned()))
-                .collect();
-            let mut found = Vec::new();
-            // This order keeps start <= stable <= end while the offsets advance.
-            for (time, isolation) in [
-                (EARLIEST, Isolation::ReadUncommitted),
-                (LATEST, Isolation::ReadCommitted),
-                (LATEST, Isolation::ReadUncommitted),
-            ] {
-                let places = led.iter().copied();
-                found.push(ends::ask(client, &leaders, places, time, isolation).await?);
-            }
-            let bounds = |place: &Place| {
-                let [start, stable, end] = [0, 1, 2].map(|at| match found[at].get(place) {
-                    Some((0, Some(offset))) => Ok(*offset),
-                    Some((code, _)) if *code != 0 => Err(*code),
-                    _ => Err(OFFSET_NOT_AVAILABLE),
+        tps: impl IntoIterator<Item = &'a PartitionId>,
+    ) -> PerPartition<Bounds> {
+        let send =
+            async |client: &mut Client, _: &Cluster, leader: &str, leader_tps: &[&PartitionId]| {
+                let leaders = leader_tps
+                    .iter()
+                    .map(|tp| ((*tp).clone(), leader.to_owned()))
+                    .collect();
+                let mut found = Vec::new();
+                // This order keeps start <= stable <= end while the offsets advance.
+                for (time, isolation) in [
+                    (EARLIEST, Isolation::ReadUncommitted),
+                    (LATEST, Isolation::ReadCommitted),
+                    (LATEST, Isolation::ReadUncommitted),
+                ] {
+                    let tps = leader_tps.iter().copied();
+                    found.push(
+                        list_offsets::query_offsets(client, &leaders, tps, time, isolation).await?,
+                    );
+                }
+                let bounds = |tp: &PartitionId| {
+                    let [start, stable, end] = [0, 1, 2].map(|at| match found[at].get(tp) {
+                        Some((0, Some(offset))) => Ok(*offset),
+                        Some((code, _)) if *code != 0 => Err(*code),
+                        _ => Err(OFFSET_NOT_AVAILABLE),
+                    });
+                    Ok(Bounds {
+                        start: start?,
+                        stable: stable?,
+                        end: end?,
+                    })
+                };
+                let replies = leader_tps.iter().map(|tp| {
+                    let bounds = bounds(tp);
+                    (
+                        (*tp).clone(),
+                        bounds.err().unwrap_or(0),
+                        None,
+                        bounds.unwrap_or_default(),
+                    )
                 });
-                Ok(Bounds {
-                    start: start?,
-                    stable: stable?,
-                    end: end?,
-                })
+                Ok(replies.collect())
             };
-            let replies = led.iter().map(|place| {
-                let bounds = bounds(place);
-                (
-                    (*place).clone(),
-                    bounds.err().unwrap_or(0),
-                    None,
-                    bounds.unwrap_or_default(),
-                )
-            });
-            Ok(replies.collect())
-        };
-        self.each(places.into_iter().collect(), ask).await
+        self.call_leaders(tps.into_iter().collect(), send).await
     }
 
     /// Fetches from these offsets, which may be at the end of their logs.
     pub(crate) async fn fetch(
         &mut self,
-        wanted: &BTreeMap<Place, i64>,
+        wanted: &BTreeMap<PartitionId, i64>,
         isolation: Isolation,
-    ) -> Each<Fetched> {
+    ) -> PerPartition<Fetched> {
         self.fetch_within(POLL_WAIT_MS, wanted, isolation).await
     }
 
@@ -258,45 +267,48 @@ impl Remote {
     /// 3.7 cancel a read from tiered storage after it.
     pub(crate) async fn fetch_stored(
         &mut self,
-        wanted: &BTreeMap<Place, i64>,
+        wanted: &BTreeMap<PartitionId, i64>,
         isolation: Isolation,
-    ) -> Each<Fetched> {
-        let wait_ms = self.client.patience_ms() / 3;
+    ) -> PerPartition<Fetched> {
+        let wait_ms = self.client.timeout_ms() / 3;
         self.fetch_within(wait_ms, wanted, isolation).await
     }
 
     /// Fetches stored records of one partition; `None` if the response omits it.
     pub(crate) async fn fetch_one(
         &mut self,
-        place: &Place,
+        tp: &PartitionId,
         offset: i64,
         isolation: Isolation,
     ) -> Result<Option<Fetched>, Failure> {
-        let wanted = BTreeMap::from([(place.clone(), offset)]);
+        let wanted = BTreeMap::from([(tp.clone(), offset)]);
         let mut fetched = Box::pin(self.fetch_stored(&wanted, isolation)).await;
-        fetched.remove(place).transpose()
+        fetched.remove(tp).transpose()
     }
 
     /// A throttled response may omit partitions.
     async fn fetch_within(
         &mut self,
         wait_ms: i32,
-        wanted: &BTreeMap<Place, i64>,
+        wanted: &BTreeMap<PartitionId, i64>,
         isolation: Isolation,
-    ) -> Each<Fetched> {
-        let ask = async |client: &mut Client, cluster: &Cluster, leader: &str, led: &[&Place]| {
+    ) -> PerPartition<Fetched> {
+        let send = async |client: &mut Client,
+                          cluster: &Cluster,
+                          leader: &str,
+                          leader_tps: &[&PartitionId]| {
             let build = |version| {
-                let topics = by_topic(cluster, led, version).map(|(name, id, places)| {
-                    let partitions = places.iter().map(|place| {
+                let topics = by_topic(cluster, leader_tps, version).map(|(name, id, tps)| {
+                    let partitions = tps.iter().map(|tp| {
                         let epoch = if version >= 9 {
-                            cluster.leader_epoch(place)
+                            cluster.leader_epoch(tp)
                         } else {
                             -1
                         };
                         FetchPartition::default()
-                            .with_partition(place.1)
+                            .with_partition(tp.1)
                             .with_current_leader_epoch(epoch)
-                            .with_fetch_offset(wanted[*place])
+                            .with_fetch_offset(wanted[*tp])
                             .with_partition_max_bytes(FETCH_LEN)
                     });
                     let topic = FetchTopic::default().with_topic(name).with_topic_id(id);
@@ -310,17 +322,17 @@ impl Remote {
                     .with_topics(topics.collect())
             };
             let response = client
-                .call_upto(Some(leader), newest(cluster, led), build)
+                .call_upto(Some(leader), max_version(cluster, leader_tps), build)
                 .await?;
             check(response.error_code, || format!("Fetch from {leader}"))?;
             let is_throttled = response.throttle_time_ms != 0;
             let mut replies = Vec::new();
             for topic in response.responses {
-                let name = name_of(cluster, led, &topic.topic, topic.topic_id);
+                let name = topic_name(cluster, leader_tps, &topic.topic, topic.topic_id);
                 for data in topic.partitions {
-                    let place = (name.clone(), data.partition_index);
+                    let tp = (name.clone(), data.partition_index);
                     let (topic_id, leader_epoch) =
-                        (cluster.topic_id(&name), cluster.leader_epoch(&place));
+                        (cluster.topic_id(&name), cluster.leader_epoch(&tp));
                     let code = data.error_code;
                     let fetched = Fetched {
                         data,
@@ -328,25 +340,28 @@ impl Remote {
                         leader_epoch,
                         is_throttled,
                     };
-                    replies.push((place, code, None, fetched));
+                    replies.push((tp, code, None, fetched));
                 }
             }
             Ok(replies)
         };
-        self.each(wanted.keys().collect(), ask).await
+        self.call_leaders(wanted.keys().collect(), send).await
     }
 
     /// Sends a Produce request to each leader. It may be applied more than once.
     pub(crate) async fn produce(
         &mut self,
         acks: i16,
-        data: &BTreeMap<Place, PartitionProduceData>,
-    ) -> Each<PartitionProduceResponse> {
-        let ask = async |client: &mut Client, cluster: &Cluster, leader: &str, led: &[&Place]| {
-            let timeout_ms = client.patience_ms();
+        data: &BTreeMap<PartitionId, PartitionProduceData>,
+    ) -> PerPartition<PartitionProduceResponse> {
+        let send = async |client: &mut Client,
+                          cluster: &Cluster,
+                          leader: &str,
+                          leader_tps: &[&PartitionId]| {
+            let timeout_ms = client.timeout_ms();
             let build = |version| {
-                let topics = by_topic(cluster, led, version).map(|(name, id, places)| {
-                    let partitions = places.iter().map(|it| data[*it].clone().with_index(it.1));
+                let topics = by_topic(cluster, leader_tps, version).map(|(name, id, tps)| {
+                    let partitions = tps.iter().map(|it| data[*it].clone().with_index(it.1));
                     let topic = TopicProduceData::default()
                         .with_name(name)
                         .with_topic_id(id);
@@ -359,11 +374,11 @@ impl Remote {
             };
             let mut replies = Vec::new();
             for topic in client
-                .call_upto(Some(leader), BY_ID, build)
+                .call_upto(Some(leader), TOPIC_ID_VERSION, build)
                 .await?
                 .responses
             {
-                let name = name_of(cluster, led, &topic.name, topic.topic_id);
+                let name = topic_name(cluster, leader_tps, &topic.name, topic.topic_id);
                 replies.extend(topic.partition_responses.into_iter().map(|it| {
                     (
                         (name.clone(), it.index),
@@ -375,43 +390,45 @@ impl Remote {
             }
             Ok(replies)
         };
-        self.each(data.keys().collect(), ask).await
+        self.call_leaders(data.keys().collect(), send).await
     }
 }
 
 /// All outcomes, or the first failure.
-pub(crate) fn all<T>(each: Each<T>) -> Result<BTreeMap<Place, T>, Failure> {
+pub(crate) fn all<T>(each: PerPartition<T>) -> Result<BTreeMap<PartitionId, T>, Failure> {
     each.into_iter()
-        .map(|(place, outcome)| Ok((place, outcome?)))
+        .map(|(tp, outcome)| Ok((tp, outcome?)))
         .collect()
 }
 
 /// The newest version that can name these partitions.
-fn newest(cluster: &Cluster, places: &[&Place]) -> i16 {
-    let has_ids = places
-        .iter()
-        .all(|place| !cluster.topic_id(&place.0).is_nil());
-    if has_ids { i16::MAX } else { BY_ID - 1 }
+fn max_version(cluster: &Cluster, tps: &[&PartitionId]) -> i16 {
+    let has_ids = tps.iter().all(|tp| !cluster.topic_id(&tp.0).is_nil());
+    if has_ids {
+        i16::MAX
+    } else {
+        TOPIC_ID_VERSION - 1
+    }
 }
 
 /// Groups consecutive partitions by topic, identified by name or ID as `version` requires.
 fn by_topic<'a>(
     cluster: &'a Cluster,
-    places: &'a [&'a Place],
+    tps: &'a [&'a PartitionId],
     version: i16,
-) -> impl Iterator<Item = (TopicName, Uuid, &'a [&'a Place])> {
-    places.chunk_by(|a, b| a.0 == b.0).map(move |places| {
-        if version >= BY_ID {
-            (TopicName::default(), cluster.topic_id(&places[0].0), places)
+) -> impl Iterator<Item = (TopicName, Uuid, &'a [&'a PartitionId])> {
+    tps.chunk_by(|a, b| a.0 == b.0).map(move |tps| {
+        if version >= TOPIC_ID_VERSION {
+            (TopicName::default(), cluster.topic_id(&tps[0].0), tps)
         } else {
-            (TopicName(text(&places[0].0)), Uuid::nil(), places)
+            (TopicName(str_bytes(&tps[0].0)), Uuid::nil(), tps)
         }
     })
 }
 
-fn name_of(cluster: &Cluster, asked: &[&Place], name: &TopicName, id: Uuid) -> String {
-    let by_id = asked
+fn topic_name(cluster: &Cluster, requested: &[&PartitionId], name: &TopicName, id: Uuid) -> String {
+    let by_id = requested
         .iter()
-        .find(|place| !id.is_nil() && cluster.topic_id(&place.0) == id);
-    by_id.map_or_else(|| name.to_string(), |place| place.0.clone())
+        .find(|tp| !id.is_nil() && cluster.topic_id(&tp.0) == id);
+    by_id.map_or_else(|| name.to_string(), |tp| tp.0.clone())
 }

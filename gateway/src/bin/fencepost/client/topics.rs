@@ -11,11 +11,11 @@ use super::Client;
 use crate::output::{Failure, check};
 
 /// Topic and partition.
-pub(crate) type Place = (String, i32);
+pub(crate) type PartitionId = (String, i32);
 
 /// The leader and replicas of a partition.
 #[derive(Debug, Clone)]
-pub(crate) struct Held {
+pub(crate) struct PartitionMetadata {
     /// Node ID of the leader; negative if there is none.
     pub(crate) leader: i32,
     /// The leader epoch; negative if it is unknown.
@@ -28,7 +28,7 @@ pub(crate) struct Held {
 
 /// Topic-level metadata.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Named {
+pub(crate) struct TopicMetadata {
     /// Kafka's error code; 0 for none.
     pub(crate) code: i16,
     /// The topic ID; zero if the cluster has no topic IDs.
@@ -45,9 +45,9 @@ pub(crate) struct Cluster {
     /// Broker addresses by node ID.
     pub(crate) brokers: BTreeMap<i32, String>,
     /// The requested topics.
-    pub(crate) topics: BTreeMap<String, Named>,
+    pub(crate) topics: BTreeMap<String, TopicMetadata>,
     /// Their partitions.
-    pub(crate) partitions: BTreeMap<Place, Held>,
+    pub(crate) partitions: BTreeMap<PartitionId, PartitionMetadata>,
 }
 
 impl Cluster {
@@ -55,33 +55,33 @@ impl Cluster {
     ///
     /// # Errors
     /// If the request fails, or a topic has an error code, for example because it does not exist.
-    pub(crate) async fn ask(
+    pub(crate) async fn load_checked(
         client: &mut Client,
         topics: Option<&[String]>,
     ) -> Result<Self, Failure> {
-        let cluster = Self::look(client, topics, false).await?;
+        let cluster = Self::load(client, topics, false).await?;
         for (name, topic) in &cluster.topics {
             check(topic.code, || format!("topic {name}"))?;
         }
         Ok(cluster)
     }
 
-    /// Like [`Self::ask`], but does not fail on topic errors. `create` allows automatic topic
-    /// creation.
-    pub(crate) async fn look(
+    /// Like [`Self::load_checked`], but does not fail on topic errors. `create` allows automatic
+    /// topic creation.
+    pub(crate) async fn load(
         client: &mut Client,
         topics: Option<&[String]>,
         create: bool,
     ) -> Result<Self, Failure> {
-        let named = topics.map(|topics| {
-            let named = topics.iter().map(|topic| {
-                MetadataRequestTopic::default().with_name(Some(TopicName(text(topic))))
+        let requested = topics.map(|topics| {
+            let requested = topics.iter().map(|topic| {
+                MetadataRequestTopic::default().with_name(Some(TopicName(str_bytes(topic))))
             });
-            named.collect::<Vec<_>>()
+            requested.collect::<Vec<_>>()
         });
         let metadata = client
             .metadata(|version| {
-                let request = MetadataRequest::default().with_topics(named);
+                let request = MetadataRequest::default().with_topics(requested);
                 if version >= 4 {
                     request.with_allow_auto_topic_creation(create)
                 } else {
@@ -106,27 +106,30 @@ impl Cluster {
             let name = name.unwrap_or_default();
             for partition in &topic.partitions {
                 let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();
-                let held = Held {
+                let info = PartitionMetadata {
                     leader: partition.leader_id.0,
                     leader_epoch: partition.leader_epoch,
                     replicas: ids(&partition.replica_nodes),
                     in_sync: ids(&partition.isr_nodes),
                 };
-                let place = (name.clone(), partition.partition_index);
-                cluster.partitions.insert(place, held);
+                let tp = (name.clone(), partition.partition_index);
+                cluster.partitions.insert(tp, info);
             }
-            let named = Named {
+            let info = TopicMetadata {
                 code: topic.error_code,
                 id: topic.topic_id,
                 is_internal: topic.is_internal,
             };
-            cluster.topics.insert(name, named);
+            cluster.topics.insert(name, info);
         }
         Ok(cluster)
     }
 
     /// The partitions of a topic, in order.
-    pub(crate) fn of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (&'a Place, &'a Held)> {
+    pub(crate) fn partitions_of<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> impl Iterator<Item = (&'a PartitionId, &'a PartitionMetadata)> {
         self.partitions
             .range((topic.to_owned(), i32::MIN)..=(topic.to_owned(), i32::MAX))
     }
@@ -139,56 +142,59 @@ impl Cluster {
     }
 
     /// The leader epoch of a partition; -1 if it is unknown.
-    pub(crate) fn leader_epoch(&self, place: &Place) -> i32 {
-        self.partitions
-            .get(place)
-            .map_or(-1, |held| held.leader_epoch)
+    pub(crate) fn leader_epoch(&self, tp: &PartitionId) -> i32 {
+        self.partitions.get(tp).map_or(-1, |info| info.leader_epoch)
     }
 
     /// All partitions of these topics.
-    pub(crate) fn places<'a>(&'a self, topics: impl IntoIterator<Item = &'a String>) -> Vec<Place> {
-        let places = topics.into_iter().flat_map(|topic| self.of(topic));
-        places.map(|(place, _)| place.clone()).collect()
+    pub(crate) fn partition_ids<'a>(
+        &'a self,
+        topics: impl IntoIterator<Item = &'a String>,
+    ) -> Vec<PartitionId> {
+        let topic_partitions = topics
+            .into_iter()
+            .flat_map(|topic| self.partitions_of(topic));
+        topic_partitions.map(|(tp, _)| tp.clone()).collect()
     }
 
     /// Address of a broker.
     pub(crate) fn broker(&self, id: i32) -> Result<&str, Failure> {
         let address = self.brokers.get(&id).map(String::as_str);
-        address.ok_or_else(|| Failure::Refused(format!("broker {id} is not in the cluster")))
+        address.ok_or_else(|| Failure::Rejected(format!("broker {id} is not in the cluster")))
     }
 
     /// Addresses of the leaders; partitions without one are omitted.
-    pub(crate) fn leaders(&self) -> BTreeMap<Place, String> {
-        let led = self.partitions.iter().filter_map(|(place, held)| {
-            let address = self.brokers.get(&held.leader)?;
-            Some((place.clone(), address.clone()))
+    pub(crate) fn leaders(&self) -> BTreeMap<PartitionId, String> {
+        let leaders = self.partitions.iter().filter_map(|(tp, info)| {
+            let address = self.brokers.get(&info.leader)?;
+            Some((tp.clone(), address.clone()))
         });
-        led.collect()
+        leaders.collect()
     }
 
     /// Address of the leader of a partition.
-    pub(crate) fn leader(&self, place: &Place) -> Result<&str, Failure> {
-        let (topic, partition) = place;
-        let held = self.partitions.get(place);
-        let held = held.ok_or_else(|| match self.of(topic).last() {
-            Some(((_, last), _)) => Failure::Refused(format!(
+    pub(crate) fn leader(&self, tp: &PartitionId) -> Result<&str, Failure> {
+        let (topic, partition) = tp;
+        let info = self.partitions.get(tp);
+        let info = info.ok_or_else(|| match self.partitions_of(topic).last() {
+            Some(((_, last), _)) => Failure::Rejected(format!(
                 "topic {topic} has no partition {partition}; its partitions are 0 to {last}"
             )),
-            None => Failure::Refused(format!("topic {topic} has no partition {partition}")),
+            None => Failure::Rejected(format!("topic {topic} has no partition {partition}")),
         })?;
-        let address = self.brokers.get(&held.leader).map(String::as_str);
-        address.ok_or_else(|| Failure::Refused(format!("{topic}-{partition} has no leader")))
+        let address = self.brokers.get(&info.leader).map(String::as_str);
+        address.ok_or_else(|| Failure::Rejected(format!("{topic}-{partition} has no leader")))
     }
 }
 
 /// The failure for a response that has no result for a partition.
-pub(crate) fn omitted((topic, partition): &Place) -> Failure {
-    Failure::Refused(format!(
+pub(crate) fn omitted_error((topic, partition): &PartitionId) -> Failure {
+    Failure::Rejected(format!(
         "the response has no result for {topic}-{partition}"
     ))
 }
 
 /// Converts a string to the protocol's string type.
-pub(crate) fn text(value: &str) -> StrBytes {
+pub(crate) fn str_bytes(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
 }

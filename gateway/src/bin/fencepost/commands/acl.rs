@@ -10,9 +10,9 @@ use kafka_protocol::messages::{DeleteAclsRequest, DescribeAclsRequest};
 use serde::Serialize;
 
 use crate::client::acls::{self, ANY};
-use crate::client::topics::text;
+use crate::client::topics::str_bytes;
 use crate::client::{Client, Connect};
-use crate::output::{Failure, Format, Row, check_said, help, render};
+use crate::output::{Failure, Format, Row, check_with_message, help, render};
 
 /// Arguments of `fencepost acl`.
 #[derive(Debug, Clone, Args)]
@@ -127,7 +127,7 @@ fn host(text: &str) -> Result<String, &'static str> {
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Listed {
+struct AclRow {
     resource_type: String,
     name: String,
     pattern_type: String,
@@ -137,7 +137,7 @@ struct Listed {
     permission: String,
 }
 
-impl Row for Listed {
+impl Row for AclRow {
     const HEADINGS: &'static [&'static str] = &[
         "RESOURCE",
         "NAME",
@@ -160,11 +160,11 @@ impl Row for Listed {
     }
 }
 
-fn listed(acl: &AclCreation) -> Listed {
+fn to_row(acl: &AclCreation) -> AclRow {
     fn named<T: Debug>(code: i8, find: fn(i8) -> Option<T>) -> String {
         find(code).map_or(code.to_string(), |it| format!("{it:?}"))
     }
-    Listed {
+    AclRow {
         resource_type: named(acl.resource_type, Resource::from_code),
         name: acl.resource_name.to_string(),
         pattern_type: named(acl.resource_pattern_type, Pattern::from_code),
@@ -179,7 +179,7 @@ impl Acl {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         if self.format == Format::Help {
-            return help::<Listed>();
+            return help::<AclRow>();
         }
         let client = &mut Client::new(&self.connect);
         let acls = match &self.verb {
@@ -193,7 +193,7 @@ impl Acl {
             }
             Verb::Delete { grants, force } => delete(client, grants, *force).await?,
         };
-        render(&acls.iter().map(listed).collect::<Vec<_>>(), self.format)
+        render(&acls.iter().map(to_row).collect::<Vec<_>>(), self.format)
     }
 }
 
@@ -213,7 +213,7 @@ impl Resources {
             all.extend(
                 names
                     .iter()
-                    .map(|it| acl.clone().with_resource_name(text(it))),
+                    .map(|it| acl.clone().with_resource_name(str_bytes(it))),
             );
         }
         all
@@ -260,7 +260,9 @@ impl Grants {
                     .flat_map(|it| hosts.iter().map(move |host| (it, host)));
                 for (principal, host) in clients {
                     let acl = resource.clone().with_permission_type(permission.code());
-                    let acl = acl.with_principal(text(principal)).with_host(text(host));
+                    let acl = acl
+                        .with_principal(str_bytes(principal))
+                        .with_host(str_bytes(host));
                     let operations = self.operations(acl.resource_type).into_iter();
                     all.extend(operations.map(|it| acl.clone().with_operation(it.code())));
                 }
@@ -270,8 +272,8 @@ impl Grants {
     }
 }
 
-fn of_resource(acl: AclCreation) -> DescribeAclsRequest {
-    acls::everything()
+fn resource_filter(acl: AclCreation) -> DescribeAclsRequest {
+    acls::match_all()
         .with_resource_type_filter(acl.resource_type)
         .with_resource_name_filter(Some(acl.resource_name))
         .with_pattern_type_filter(acl.resource_pattern_type)
@@ -282,13 +284,13 @@ async fn list(
     resources: &Resources,
     principal: Option<&str>,
 ) -> Result<Vec<AclCreation>, Failure> {
-    let mut filters: Vec<_> = resources.all().into_iter().map(of_resource).collect();
+    let mut filters: Vec<_> = resources.all().into_iter().map(resource_filter).collect();
     if filters.is_empty() {
-        filters.push(acls::everything());
+        filters.push(acls::match_all());
     }
     let mut found = Vec::new();
     for filter in filters {
-        let filter = filter.with_principal_filter(principal.map(text));
+        let filter = filter.with_principal_filter(principal.map(str_bytes));
         found.extend(acls::list(client, filter).await?);
     }
     Ok(found)
@@ -326,9 +328,9 @@ async fn delete(
     let mut deleted = Vec::new();
     for result in client.call(None, |_| request).await?.filter_results {
         let what = || "DeleteAcls".to_owned();
-        check_said(result.error_code, result.error_message.as_ref(), what)?;
+        check_with_message(result.error_code, result.error_message.as_ref(), what)?;
         for it in result.matching_acls {
-            check_said(it.error_code, it.error_message.as_ref(), what)?;
+            check_with_message(it.error_code, it.error_message.as_ref(), what)?;
             let acl = AclCreation::default().with_resource_type(it.resource_type);
             let acl = acl
                 .with_resource_name(it.resource_name)
@@ -342,7 +344,7 @@ async fn delete(
     }
     if deleted.is_empty() {
         let why = "no ACL matches these options; see 'fencepost acl list'";
-        return Err(Failure::Refused(why.to_owned()));
+        return Err(Failure::Rejected(why.to_owned()));
     }
     Ok(deleted)
 }

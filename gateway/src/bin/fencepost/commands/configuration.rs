@@ -4,12 +4,14 @@ use std::fmt::Write as _;
 
 use clap::{Args, Subcommand};
 use gateway::config::keys::{self, Effect, Key};
-use gateway::config::{Config, ConfigError, Settings, Unuse};
+use gateway::config::{Config, ConfigError, Settings, UnusedReason};
 use gateway::topic_config;
 use serde::Serialize;
 
 use crate::arguments::{Sources, environment};
-use crate::output::{Failure, Format, NEXT_COMPLAINT, Row, complain, help, or_dash, render};
+use crate::output::{
+    Failure, Format, MESSAGE_SEPARATOR, Row, help, or_dash, print_diagnostic, render,
+};
 use crate::serve::logging;
 
 /// Arguments of `fencepost check-config`.
@@ -77,7 +79,7 @@ impl Configuration {
 /// A key that is set explicitly.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Given {
+struct ExplicitKeyRow {
     key: String,
     /// Omitted for keys that have no effect, because it may be a secret.
     value: Option<String>,
@@ -85,7 +87,7 @@ struct Given {
     effect: String,
 }
 
-impl Row for Given {
+impl Row for ExplicitKeyRow {
     const HEADINGS: &'static [&'static str] = &["KEY", "VALUE", "ORIGIN", "EFFECT"];
 
     fn cells(&self) -> Vec<String> {
@@ -98,12 +100,12 @@ impl Row for Given {
     }
 }
 
-const NOTHING_GIVEN: &str = "no keys are set; all have their default values\n";
+const NO_KEYS_SET: &str = "no keys are set; all have their default values\n";
 
 /// Reports the effect of each explicitly set key, and any configuration errors.
 pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure> {
     if format == Format::Help {
-        return help::<Given>();
+        return help::<ExplicitKeyRow>();
     }
     let settings = read(sources)?;
     let used = settings
@@ -111,30 +113,30 @@ pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure
         .map(|(key, setting)| (key, setting.clone()));
     let used = used
         .chain(settings.of_listeners())
-        .map(|(key, setting)| Given {
+        .map(|(key, setting)| ExplicitKeyRow {
             key: key.to_owned(),
             value: Some(setting.value),
             origin: setting.origin.to_string(),
             effect: "used".to_owned(),
         });
-    let unused = settings.unused().iter().map(|unused| Given {
+    let unused = settings.unused().iter().map(|unused| ExplicitKeyRow {
         key: unused.name.clone(),
         value: None,
         origin: unused.origin.to_string(),
         effect: unused.why.to_string(),
     });
-    let shadowed = settings.shadowed().map(|(key, setting)| Given {
+    let shadowed = settings.shadowed().map(|(key, setting)| ExplicitKeyRow {
         key: key.to_owned(),
         value: Some(setting.value.clone()),
         origin: setting.origin.to_string(),
         effect: format!("is overridden by {}", settings.get(key).origin),
     });
-    let rows: Vec<Given> = used.chain(shadowed).chain(unused).collect();
+    let rows: Vec<ExplicitKeyRow> = used.chain(shadowed).chain(unused).collect();
     let shown = match format {
-        Format::Table | Format::Wide if rows.is_empty() => NOTHING_GIVEN.to_owned(),
+        Format::Table | Format::Wide if rows.is_empty() => NO_KEYS_SET.to_owned(),
         format => render(&rows, format)?,
     };
-    match wrong(sources, &settings).as_slice() {
+    match startup_errors(sources, &settings).as_slice() {
         [] => {
             let warnings = sources
                 .config(&settings)
@@ -142,10 +144,10 @@ pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure
                 .flat_map(|it| it.warnings);
             warnings
                 .skip(settings.warnings().len())
-                .for_each(|it| complain(&it));
+                .for_each(|it| print_diagnostic(&it));
             Ok(shown)
         }
-        wrong => Err(Failure::Usage(wrong.join(NEXT_COMPLAINT)).after(shown)),
+        errors => Err(Failure::Usage(errors.join(MESSAGE_SEPARATOR)).with_output(shown)),
     }
 }
 
@@ -155,23 +157,23 @@ fn read(sources: &Sources) -> Result<Settings, Failure> {
 }
 
 /// Returns the errors that prevent a broker from starting with these settings.
-fn wrong(sources: &Sources, settings: &Settings) -> Vec<String> {
-    let mut wrong: Vec<ConfigError> = settings.wrong().collect();
-    if wrong.is_empty() {
-        wrong = Config::wrong_listeners(settings);
+fn startup_errors(sources: &Sources, settings: &Settings) -> Vec<String> {
+    let mut errors: Vec<ConfigError> = settings.wrong().collect();
+    if errors.is_empty() {
+        errors = Config::wrong_listeners(settings);
         let filter = |config| logging::filter(&config, settings).map(drop);
         let first = sources.config(settings).and_then(filter).err();
         // The first startup error may duplicate a listener error.
-        let first = first.filter(|first| !wrong.contains(first));
-        wrong.extend(first);
+        let first = first.filter(|first| !errors.contains(first));
+        errors.extend(first);
     }
-    wrong.iter().map(ToString::to_string).collect()
+    errors.iter().map(ToString::to_string).collect()
 }
 
 /// A key and its value.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Valued {
+struct SettingRow {
     key: String,
     value: String,
     origin: String,
@@ -179,38 +181,38 @@ struct Valued {
     allowed: String,
 }
 
-impl Row for Valued {
+impl Row for SettingRow {
     const HEADINGS: &'static [&'static str] = &["KEY", "VALUE", "ORIGIN"];
     const WIDE: &'static [&'static str] = &["DEFAULT", "ALLOWED"];
 
     fn cells(&self) -> Vec<String> {
         vec![
             self.key.clone(),
-            or_dash(filled(&self.value)),
+            or_dash(non_empty(&self.value)),
             self.origin.clone(),
         ]
     }
 
     fn wide_cells(&self) -> Vec<String> {
-        vec![or_dash(filled(self.default)), self.allowed.clone()]
+        vec![or_dash(non_empty(self.default)), self.allowed.clone()]
     }
 }
 
-fn filled(text: &str) -> Option<&str> {
+fn non_empty(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }
 
 impl Dump {
     fn run(&self, format: Format) -> Result<String, Failure> {
         if format == Format::Help {
-            return help::<Valued>();
+            return help::<SettingRow>();
         }
         let settings = read(&self.sources)?;
         let shown = keys::all().filter(|key| key.effect == Effect::Used);
         let shown = shown.filter(|key| !self.given || settings.given(key.name).is_some());
         let rows = shown.map(|key| {
             let setting = settings.get(key.name);
-            Valued {
+            SettingRow {
                 key: key.name.to_owned(),
                 value: setting.value,
                 origin: setting.origin.to_string(),
@@ -218,17 +220,17 @@ impl Dump {
                 allowed: key.kind.allowed(),
             }
         });
-        let of_listeners = settings.of_listeners().map(|(key, setting)| Valued {
+        let listener_rows = settings.of_listeners().map(|(key, setting)| SettingRow {
             key: key.to_owned(),
             value: setting.value,
             origin: setting.origin.to_string(),
-            ..Valued::default()
+            ..SettingRow::default()
         });
-        let rows: Vec<Valued> = rows.chain(of_listeners).collect();
+        let rows: Vec<SettingRow> = rows.chain(listener_rows).collect();
         let text = render(&rows, format)?;
-        match wrong(&self.sources, &settings).as_slice() {
+        match startup_errors(&self.sources, &settings).as_slice() {
             [] => Ok(text),
-            wrong => Err(Failure::Usage(wrong.join(NEXT_COMPLAINT)).after(text)),
+            errors => Err(Failure::Usage(errors.join(MESSAGE_SEPARATOR)).with_output(text)),
         }
     }
 }
@@ -236,7 +238,7 @@ impl Dump {
 /// The output of `config explain` for one key.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Explained {
+struct Explanation {
     key: String,
     aliases: Vec<&'static str>,
     effect: String,
@@ -247,7 +249,7 @@ struct Explained {
     documentation: Option<&'static str>,
 }
 
-impl Row for Explained {
+impl Row for Explanation {
     const HEADINGS: &'static [&'static str] = &["KEY", "EFFECT"];
 
     fn cells(&self) -> Vec<String> {
@@ -258,7 +260,7 @@ impl Row for Explained {
 impl Explain {
     fn run(&self, format: Format) -> Result<String, Failure> {
         if format == Format::Help {
-            return help::<Explained>();
+            return help::<Explanation>();
         }
         let settings = read(&self.sources)?;
         let name = self.key.as_str();
@@ -274,11 +276,11 @@ impl Explain {
     }
 }
 
-fn ignored(name: &str, why: &'static str) -> Explained {
-    Explained {
+fn ignored(name: &str, why: &'static str) -> Explanation {
+    Explanation {
         key: name.to_owned(),
         aliases: Vec::new(),
-        effect: Unuse::Ignored(why).to_string(),
+        effect: UnusedReason::Ignored(why).to_string(),
         allowed: None,
         default: None,
         value: None,
@@ -287,9 +289,9 @@ fn ignored(name: &str, why: &'static str) -> Explained {
     }
 }
 
-fn used(key: &Key, settings: &Settings) -> Explained {
+fn used(key: &Key, settings: &Settings) -> Explanation {
     let setting = settings.get(key.name);
-    Explained {
+    Explanation {
         key: key.name.to_owned(),
         aliases: key.aliases.to_vec(),
         effect: "used".to_owned(),
@@ -307,11 +309,11 @@ fn unknown(name: &str) -> Failure {
     } else {
         String::new()
     };
-    let why = Unuse::Unknown(keys::closest(name));
+    let why = UnusedReason::Unknown(keys::closest(name));
     Failure::Usage(format!("{name} {why}{hint}"))
 }
 
-impl Explained {
+impl Explanation {
     /// Formats the explanation with one line per field.
     fn text(&self) -> String {
         let mut text = match self.documentation {
@@ -319,17 +321,17 @@ impl Explained {
             None => format!("{} {}\n", self.key, self.effect),
         };
         let aliases = self.aliases.join(", ");
-        let facts = [
+        let fields = [
             ("allowed", self.allowed.as_deref()),
-            ("default", self.default.and_then(filled)),
-            ("value", self.value.as_deref().and_then(filled)),
+            ("default", self.default.and_then(non_empty)),
+            ("value", self.value.as_deref().and_then(non_empty)),
             ("origin", self.origin.as_deref()),
-            ("aliases", filled(&aliases)),
+            ("aliases", non_empty(&aliases)),
         ];
-        for (name, fact) in facts {
-            if let Some(fact) = fact {
+        for (name, value) in fields {
+            if let Some(value) = value {
                 // Writing to a string cannot fail.
-                writeln!(text, "  {name:<8} {fact}").unwrap_or_default();
+                writeln!(text, "  {name:<8} {value}").unwrap_or_default();
             }
         }
         text

@@ -20,7 +20,7 @@ use crate::client::{Client, Connect};
 use crate::output::{Failure, Format, Row, help, or_dash, render};
 
 /// The APIs that clients require, by key and name.
-const NEEDED: [(i16, &str); 5] = [
+const REQUIRED_APIS: [(i16, &str); 5] = [
     (0, "Produce"),
     (1, "Fetch"),
     (2, "ListOffsets"),
@@ -69,7 +69,7 @@ impl Row for Finding {
     fn cells(&self) -> Vec<String> {
         vec![
             self.check.clone(),
-            self.state.word().to_owned(),
+            self.state.as_str().to_owned(),
             self.found.clone(),
             or_dash(self.advice.as_ref()),
         ]
@@ -112,28 +112,28 @@ impl Doctor {
             return help::<Finding>();
         }
         let mut findings = Findings::default();
-        let reached = self.look(&mut findings).await;
+        let reached = self.check_cluster(&mut findings).await;
         if let Some(admin) = &self.admin {
             let mut admin = Admin::new(admin);
-            admin.patience = self.patience();
-            let responds = self.look_at_admin(&admin.address, &mut findings).await;
+            admin.timeout = self.timeout();
+            let responds = self.check_admin(&admin.address, &mut findings).await;
             if let (true, Ok(cluster)) = (responds, &reached) {
                 compare_admin(&admin, cluster, &mut findings).await;
             }
         }
         let shown = render(&findings.0, self.format)?;
         if let Err(failure) = reached {
-            return Err(failure.after(shown));
+            return Err(failure.with_output(shown));
         }
         let failed = findings.0.iter().filter(|f| f.state == State::Failed);
         match failed.count() {
             0 => Ok(shown),
-            1 => Err(Failure::Refused("1 check failed".to_owned()).after(shown)),
-            n => Err(Failure::Refused(format!("{n} checks failed")).after(shown)),
+            1 => Err(Failure::Rejected("1 check failed".to_owned()).with_output(shown)),
+            n => Err(Failure::Rejected(format!("{n} checks failed")).with_output(shown)),
         }
     }
 
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         Duration::from_millis(self.timeout)
     }
 
@@ -141,9 +141,9 @@ impl Doctor {
     ///
     /// # Errors
     /// If no broker is reachable at the address.
-    async fn look(&self, findings: &mut Findings) -> Result<Cluster, Failure> {
+    async fn check_cluster(&self, findings: &mut Findings) -> Result<Cluster, Failure> {
         let address = self.address();
-        reach(address, self.patience(), findings).await?;
+        check_connectivity(address, self.timeout(), findings).await?;
         let mut client = Client::new(&Connect::to(
             address,
             self.command_config.as_ref(),
@@ -163,13 +163,15 @@ impl Doctor {
                 return Err(failure);
             }
         };
-        let lacks = NEEDED.iter().filter(|(key, _)| !versions.contains_key(key));
-        let lacks: Vec<&str> = lacks.map(|(_, name)| *name).collect();
+        let missing = REQUIRED_APIS
+            .iter()
+            .filter(|(key, _)| !versions.contains_key(key));
+        let missing: Vec<&str> = missing.map(|(_, name)| *name).collect();
         let found = format!("{} APIs supported", versions.len());
-        if lacks.is_empty() {
+        if missing.is_empty() {
             findings.ok("api versions", found);
         } else {
-            let found = format!("{found}; missing {}", lacks.join(", "));
+            let found = format!("{found}; missing {}", missing.join(", "));
             let advice = "check that this is a client listener, not a controller listener";
             findings.put("api versions", State::Failed, found, Some(advice));
         }
@@ -180,27 +182,27 @@ impl Doctor {
                 return Err(failure);
             }
         };
-        describe(&metadata, findings);
-        self.look_at_brokers(&metadata, findings).await;
-        look_at_topics(&metadata, findings);
-        let cluster = Cluster::look(&mut client, Some(&[]), false).await?;
-        self.look_at_bootstrap_list(&cluster, findings).await;
+        check_metadata(&metadata, findings);
+        self.check_brokers(&metadata, findings).await;
+        check_topics(&metadata, findings);
+        let cluster = Cluster::load(&mut client, Some(&[]), false).await?;
+        self.check_bootstrap_list(&cluster, findings).await;
         Ok(cluster)
     }
 
     /// Clients use any address of `bootstrap.servers`, not only the first.
-    async fn look_at_bootstrap_list(&self, cluster: &Cluster, findings: &mut Findings) {
+    async fn check_bootstrap_list(&self, cluster: &Cluster, findings: &mut Findings) {
         let security = self.command_config.as_ref();
         let Some(listed) = security.filter(|_| self.address.is_none()) else {
             return;
         };
         for address in Client::addresses(listed).iter().skip(1) {
             let client = &mut Client::new(&Connect::to(address, security, self.timeout));
-            let (state, found) = match Cluster::look(client, Some(&[]), false).await {
-                Ok(there) if there.id == cluster.id => (State::Ok, format!("{address} responds")),
-                Ok(there) => (
+            let (state, found) = match Cluster::load(client, Some(&[]), false).await {
+                Ok(remote) if remote.id == cluster.id => (State::Ok, format!("{address} responds")),
+                Ok(remote) => (
                     State::Failed,
-                    format!("{address} belongs to another cluster, {}", there.id),
+                    format!("{address} belongs to another cluster, {}", remote.id),
                 ),
                 Err(failure) => (State::Degraded, failure.to_string()),
             };
@@ -210,16 +212,16 @@ impl Doctor {
     }
 
     /// Checks that each advertised address is reachable and belongs to the expected broker.
-    async fn look_at_brokers(&self, metadata: &MetadataResponse, findings: &mut Findings) {
+    async fn check_brokers(&self, metadata: &MetadataResponse, findings: &mut Findings) {
         let named_loopback = is_loopback(self.address()).await;
-        let mut told: BTreeMap<String, i32> = BTreeMap::new();
+        let mut advertised: BTreeMap<String, i32> = BTreeMap::new();
         for broker in &metadata.brokers {
             let id = broker.node_id.0;
             let check = format!("broker {id}");
             let address = format!("{}:{}", broker.host.as_str(), broker.port);
-            if let Some(other) = told.insert(address.clone(), id) {
+            if let Some(other) = advertised.insert(address.clone(), id) {
                 let found = format!("{address} is also advertised by broker {other}");
-                findings.put(&check, State::Failed, found, Some(ADVERTISED));
+                findings.put(&check, State::Failed, found, Some(ADVERTISED_HINT));
                 continue;
             }
             let mut client = Client::new(&Connect::to(
@@ -231,17 +233,17 @@ impl Doctor {
                 Err(failure) => (
                     State::Failed,
                     format!("advertised address {address} is unusable: {failure}"),
-                    Some(ADVERTISED),
+                    Some(ADVERTISED_HINT),
                 ),
-                Ok(there) if there.cluster_id != metadata.cluster_id => {
-                    let other = there.cluster_id.as_ref().map(ToString::to_string);
+                Ok(remote) if remote.cluster_id != metadata.cluster_id => {
+                    let other = remote.cluster_id.as_ref().map(ToString::to_string);
                     let found = format!("{address} belongs to another cluster, {}", or_dash(other));
-                    (State::Failed, found, Some(ADVERTISED))
+                    (State::Failed, found, Some(ADVERTISED_HINT))
                 }
                 Ok(_) if !named_loopback && is_loopback(&address).await => (
                     State::Failed,
                     format!("advertises {address}, which only local clients can reach"),
-                    Some(ADVERTISED),
+                    Some(ADVERTISED_HINT),
                 ),
                 Ok(_) => (State::Ok, format!("responds at {address}"), None),
             };
@@ -250,8 +252,8 @@ impl Doctor {
     }
 
     /// Returns whether the admin port responds.
-    async fn look_at_admin(&self, admin: &str, findings: &mut Findings) -> bool {
-        match health::ready(admin, self.patience()).await {
+    async fn check_admin(&self, admin: &str, findings: &mut Findings) -> bool {
+        match health::ready(admin, self.timeout()).await {
             Ok(checks) => {
                 for one in checks {
                     let found = one.reason.unwrap_or_else(|| "ok".to_owned());
@@ -266,8 +268,8 @@ impl Doctor {
         }
         // Repeat the request, only to read the `Date` header.
         let clock = Env::real().clock;
-        let asked_ms = clock.wall_ms();
-        let response = http::get(admin, "/livez", self.patience()).await;
+        let sent_ms = clock.wall_ms();
+        let response = http::get(admin, "/livez", self.timeout()).await;
         let date = response.ok().and_then(|response| {
             let parsed = jiff::fmt::rfc2822::parse(response.header("date")?).ok()?;
             Some(parsed.timestamp().as_millisecond())
@@ -281,7 +283,7 @@ impl Doctor {
             );
             return true;
         };
-        let skew_ms = skew(asked_ms, date_ms, clock.wall_ms());
+        let skew_ms = skew(sent_ms, date_ms, clock.wall_ms());
         let found = format!("differs from this host's by about {} s", skew_ms / 1_000);
         if skew_ms.abs() > SKEW_MAX_MS {
             let advice = "synchronize the clocks; timestamps and retention depend on them";
@@ -311,21 +313,25 @@ async fn compare_admin(admin: &Admin, cluster: &Cluster, findings: &mut Findings
 
 /// Returns the smallest clock skew consistent with a response's `Date` header, which is rounded
 /// down to seconds. Response latency does not count as skew.
-fn skew(asked_ms: i64, date_ms: i64, answered_ms: i64) -> i64 {
-    let behind = (date_ms + 999 - asked_ms).min(0);
-    let ahead = (date_ms - answered_ms).max(0);
+fn skew(sent_ms: i64, date_ms: i64, received_ms: i64) -> i64 {
+    let behind = (date_ms + 999 - sent_ms).min(0);
+    let ahead = (date_ms - received_ms).max(0);
     behind + ahead
 }
 
-const ADVERTISED: &str = "set advertised.listeners to an address that clients can reach";
+const ADVERTISED_HINT: &str = "set advertised.listeners to an address that clients can reach";
 
 /// Resolves and connects.
-async fn reach(address: &str, patience: Duration, findings: &mut Findings) -> Result<(), Failure> {
+async fn check_connectivity(
+    address: &str,
+    timeout: Duration,
+    findings: &mut Findings,
+) -> Result<(), Failure> {
     let clock = Env::real().clock;
     let resolved = tokio::select! {
         biased;
         found = lookup_host(address) => found.map_err(|error| error.to_string()),
-        () = clock.sleep(patience) => Err("name resolution timed out".to_owned()),
+        () = clock.sleep(timeout) => Err("name resolution timed out".to_owned()),
     };
     let resolved: BTreeSet<SocketAddr> = match resolved {
         Ok(found) => found.collect(),
@@ -344,7 +350,7 @@ async fn reach(address: &str, patience: Duration, findings: &mut Findings) -> Re
         let connected = tokio::select! {
             biased;
             stream = TcpStream::connect(at) => stream.map_err(|error| error.to_string()),
-            () = clock.sleep(patience) => Err(format!("no response within {patience:?}")),
+            () = clock.sleep(timeout) => Err(format!("no response within {timeout:?}")),
         };
         match connected {
             Ok(_) => {
@@ -367,7 +373,7 @@ async fn metadata(client: &mut Client) -> Result<MetadataResponse, Failure> {
     client.metadata(build).await
 }
 
-fn describe(metadata: &MetadataResponse, findings: &mut Findings) {
+fn check_metadata(metadata: &MetadataResponse, findings: &mut Findings) {
     let cluster = metadata.cluster_id.as_ref().map(ToString::to_string);
     let found = format!(
         "cluster {}, {} brokers, controller {}",
@@ -383,14 +389,14 @@ fn describe(metadata: &MetadataResponse, findings: &mut Findings) {
     }
 }
 
-fn look_at_topics(metadata: &MetadataResponse, findings: &mut Findings) {
-    let ill = metadata.topics.iter().filter(|topic| {
+fn check_topics(metadata: &MetadataResponse, findings: &mut Findings) {
+    let unhealthy = metadata.topics.iter().filter(|topic| {
         let mut partitions = topic.partitions.iter();
         topic.error_code != 0 || partitions.any(|p| p.error_code != 0 || p.leader_id.0 < 0)
     });
-    let ill = ill.filter_map(|topic| topic.name.as_ref().map(|name| name.to_string()));
-    let ill: Vec<String> = ill.collect();
-    if ill.is_empty() {
+    let unhealthy = unhealthy.filter_map(|topic| topic.name.as_ref().map(|name| name.to_string()));
+    let unhealthy: Vec<String> = unhealthy.collect();
+    if unhealthy.is_empty() {
         findings.ok(
             "topics",
             format!(
@@ -401,7 +407,7 @@ fn look_at_topics(metadata: &MetadataResponse, findings: &mut Findings) {
     } else {
         let found = format!(
             "topics with an error or without a leader: {}",
-            ill.join(", ")
+            unhealthy.join(", ")
         );
         let advice = "run `fencepost topic partitions` and `fencepost health --ready`";
         findings.put("topics", State::Degraded, found, Some(advice));
@@ -420,15 +426,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_answer_is_not_a_wrong_clock() {
-        for (asked, date, answered, differs) in [
+    fn slow_response_is_not_clock_skew() {
+        for (sent, date, received, expected) in [
             (10_300, 10_000, 10_310, 0),
             (10_900, 10_000, 11_010, 0),
             (10_900, 14_000, 19_000, 0),
             (10_000, 7_000, 10_010, -2_001),
             (10_000, 13_000, 10_010, 2_990),
         ] {
-            assert_eq!(skew(asked, date, answered), differs, "{asked} {date}");
+            assert_eq!(skew(sent, date, received), expected, "{sent} {date}");
         }
     }
 }

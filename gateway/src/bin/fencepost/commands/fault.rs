@@ -92,7 +92,7 @@ fn probability(text: &str) -> Result<f64, &'static str> {
 /// An active fault.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Active {
+pub(super) struct ActiveFault {
     pub(super) id: u64,
     kind: String,
     pub(super) fired: u64,
@@ -101,7 +101,7 @@ pub(super) struct Active {
     rule: Map<String, Value>,
 }
 
-impl Row for Active {
+impl Row for ActiveFault {
     const HEADINGS: &'static [&'static str] = &["ID", "KIND", "FIRED", "RULE"];
 
     fn cells(&self) -> Vec<String> {
@@ -121,12 +121,12 @@ impl Row for Active {
 
 /// The faults of one broker.
 impl Admin {
-    pub(super) async fn add(&self, rule: &impl Serialize) -> Result<Active, Failure> {
+    pub(super) async fn add(&self, rule: &impl Serialize) -> Result<ActiveFault, Failure> {
         let body = serde_json::to_string(rule).unwrap_or_default();
         self.parse(self.call(Method::POST, "faults", body).await?)
     }
 
-    pub(super) async fn list(&self) -> Result<Vec<Active>, Failure> {
+    pub(super) async fn list(&self) -> Result<Vec<ActiveFault>, Failure> {
         self.parse(self.get("faults").await?["faults"].clone())
     }
 
@@ -142,7 +142,7 @@ impl Fault {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         if self.format == Format::Help {
-            return help::<Active>();
+            return help::<ActiveFault>();
         }
         let admin = self.admin.open()?;
         match self.verb {

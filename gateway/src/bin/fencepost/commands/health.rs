@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
-use crate::client::admin::own_address;
-use crate::client::http::{self, Answer};
+use crate::client::admin::default_address;
+use crate::client::http::{self, HttpResponse};
 use crate::output::{Failure, Format, Row, help, or_dash, render};
 
 /// Arguments of `fencepost health`.
@@ -39,7 +39,7 @@ pub(crate) enum State {
 
 impl State {
     /// Returns the label to print.
-    pub(crate) fn word(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
             Self::Degraded => "degraded",
@@ -51,19 +51,19 @@ impl State {
 /// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Checked {
+pub(crate) struct CheckResult {
     pub(crate) check: String,
     pub(crate) state: State,
     pub(crate) reason: Option<String>,
 }
 
-impl Row for Checked {
+impl Row for CheckResult {
     const HEADINGS: &'static [&'static str] = &["CHECK", "STATE", "REASON"];
 
     fn cells(&self) -> Vec<String> {
         vec![
             self.check.clone(),
-            self.state.word().to_owned(),
+            self.state.as_str().to_owned(),
             or_dash(self.reason.as_ref()),
         ]
     }
@@ -73,32 +73,32 @@ impl Health {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         if self.format == Format::Help {
-            return help::<Checked>();
+            return help::<CheckResult>();
         }
-        let address = self.admin.clone().unwrap_or_else(own_address);
-        let patience = Duration::from_millis(self.timeout);
+        let address = self.admin.clone().unwrap_or_else(default_address);
+        let timeout = Duration::from_millis(self.timeout);
         let checks = if self.ready {
-            ready(&address, patience).await?
+            ready(&address, timeout).await?
         } else {
-            live(&address, patience).await?
+            live(&address, timeout).await?
         };
         let shown = render(&checks, self.format)?;
         if checks.iter().any(|check| check.state == State::Failed) {
             let what = if self.ready { "ready" } else { "live" };
-            return Err(Failure::Refused(format!("{address} is not {what}")).after(shown));
+            return Err(Failure::Rejected(format!("{address} is not {what}")).with_output(shown));
         }
         Ok(shown)
     }
 }
 
-async fn live(address: &str, patience: Duration) -> Result<Vec<Checked>, Failure> {
-    let answer = http::get(address, "/livez", patience).await?;
-    let (state, reason) = match answer.status {
+async fn live(address: &str, timeout: Duration) -> Result<Vec<CheckResult>, Failure> {
+    let response = http::get(address, "/livez", timeout).await?;
+    let (state, reason) = match response.status {
         200 => (State::Ok, None),
-        503 => (State::Failed, Some(detail(&answer))),
-        _ => return Err(foreign(address, &answer)),
+        503 => (State::Failed, Some(detail(&response))),
+        _ => return Err(unexpected_status(address, &response)),
     };
-    Ok(vec![Checked {
+    Ok(vec![CheckResult {
         check: "live".to_owned(),
         state,
         reason,
@@ -106,18 +106,18 @@ async fn live(address: &str, patience: Duration) -> Result<Vec<Checked>, Failure
 }
 
 /// Queries `/readyz` and returns its checks.
-pub(crate) async fn ready(address: &str, patience: Duration) -> Result<Vec<Checked>, Failure> {
-    let answer = http::get(address, "/readyz?verbose", patience).await?;
-    let checks: Vec<Checked> = answer.body.lines().filter_map(line).collect();
-    if !matches!(answer.status, 200 | 503) || checks.is_empty() {
-        return Err(foreign(address, &answer));
+pub(crate) async fn ready(address: &str, timeout: Duration) -> Result<Vec<CheckResult>, Failure> {
+    let response = http::get(address, "/readyz?verbose", timeout).await?;
+    let checks: Vec<CheckResult> = response.body.lines().filter_map(parse_line).collect();
+    if !matches!(response.status, 200 | 503) || checks.is_empty() {
+        return Err(unexpected_status(address, &response));
     }
     Ok(checks)
 }
 
 /// Parses a line such as `[-]store failed: disk full`.
-fn line(line: &str) -> Option<Checked> {
-    let (state, rest) = match line.split_at_checked(3)? {
+fn parse_line(parse_line: &str) -> Option<CheckResult> {
+    let (state, rest) = match parse_line.split_at_checked(3)? {
         ("[+]", rest) => (State::Ok, rest),
         ("[~]", rest) => (State::Degraded, rest),
         ("[-]", rest) => (State::Failed, rest),
@@ -125,7 +125,7 @@ fn line(line: &str) -> Option<Checked> {
     };
     let (check, rest) = rest.split_once(' ')?;
     let reason = rest.split_once(": ").map(|(_, reason)| reason.to_owned());
-    Some(Checked {
+    Some(CheckResult {
         check: check.to_owned(),
         state,
         reason,
@@ -133,17 +133,17 @@ fn line(line: &str) -> Option<Checked> {
 }
 
 /// Returns the `detail` field of a JSON error response, or else the whole body.
-fn detail(answer: &Answer) -> String {
-    let problem: Option<serde_json::Value> = serde_json::from_str(&answer.body).ok();
+fn detail(response: &HttpResponse) -> String {
+    let problem: Option<serde_json::Value> = serde_json::from_str(&response.body).ok();
     let detail = problem
         .as_ref()
         .and_then(|problem| problem["detail"].as_str());
-    detail.map_or_else(|| answer.body.trim().to_owned(), str::to_owned)
+    detail.map_or_else(|| response.body.trim().to_owned(), str::to_owned)
 }
 
-fn foreign(address: &str, answer: &Answer) -> Failure {
-    let status = answer.status;
-    Failure::Refused(format!(
+fn unexpected_status(address: &str, response: &HttpResponse) -> Failure {
+    let status = response.status;
+    Failure::Rejected(format!(
         "{address} returned HTTP status {status}; check that it is a Fencepost admin port"
     ))
 }
@@ -153,21 +153,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_readyz_are_read() {
+    fn readyz_lines_are_parsed() {
         let check = |name: &str, state, reason: Option<&str>| {
-            Some(Checked {
+            Some(CheckResult {
                 check: name.to_owned(),
                 state,
                 reason: reason.map(str::to_owned),
             })
         };
-        assert_eq!(line("[+]store ok"), check("store", State::Ok, None));
+        assert_eq!(parse_line("[+]store ok"), check("store", State::Ok, None));
         let degraded = check("partitions", State::Degraded, Some("1 of 3: is offline"));
-        assert_eq!(line("[~]partitions degraded: 1 of 3: is offline"), degraded);
+        assert_eq!(
+            parse_line("[~]partitions degraded: 1 of 3: is offline"),
+            degraded
+        );
         let failed = check("store", State::Failed, Some("disk full"));
-        assert_eq!(line("[-]store failed: disk full"), failed);
+        assert_eq!(parse_line("[-]store failed: disk full"), failed);
         for none in ["ready", "not ready", "", "[+]", "[+]x"] {
-            assert_eq!(line(none), None, "{none}");
+            assert_eq!(parse_line(none), None, "{none}");
         }
     }
 }

@@ -12,9 +12,9 @@ use kafka_protocol::messages::{
 };
 use serde::Serialize;
 
-use crate::client::topics::text;
+use crate::client::topics::str_bytes;
 use crate::client::{Client, Connect};
-use crate::output::{Failure, Format, Row, check_said, help, render};
+use crate::output::{Failure, Format, Row, check_with_message, help, render};
 
 /// Arguments of `fencepost user`.
 #[derive(Debug, Clone, Args)]
@@ -35,7 +35,7 @@ enum Verb {
     /// Create a user, or change its password
     Set {
         #[command(flatten)]
-        named: Named,
+        named: UserArgs,
         /// File whose only line is the password; /dev/stdin reads it from a pipe
         #[arg(long, value_name = "FILE")]
         password_file: PathBuf,
@@ -45,11 +45,11 @@ enum Verb {
         iterations: u32,
     },
     /// Delete a user's credentials. Its open connections and its ACLs remain
-    Delete(Named),
+    Delete(UserArgs),
 }
 
 #[derive(Debug, Clone, Args)]
-struct Named {
+struct UserArgs {
     /// User name, without User:
     name: String,
     /// SCRAM-SHA-256 or SCRAM-SHA-512 [default: both]
@@ -108,9 +108,10 @@ impl User {
             Verb::Delete(named) => {
                 rows = list(client, Some(&named.name)).await?;
                 rows.retain(|it| named.mechanisms().any(|scram| scram.name() == it.mechanism));
-                let held = rows.iter().filter_map(|it| Scram::from_name(it.mechanism));
-                for scram in held.collect::<Vec<_>>() {
-                    let deletion = ScramCredentialDeletion::default().with_name(text(&named.name));
+                let existing = rows.iter().filter_map(|it| Scram::from_name(it.mechanism));
+                for scram in existing.collect::<Vec<_>>() {
+                    let deletion =
+                        ScramCredentialDeletion::default().with_name(str_bytes(&named.name));
                     let deletion = deletion.with_mechanism(scram.code());
                     alter(client, blank().with_deletions(vec![deletion])).await?;
                 }
@@ -120,7 +121,7 @@ impl User {
     }
 }
 
-impl Named {
+impl UserArgs {
     fn mechanisms(&self) -> impl Iterator<Item = Scram> {
         (Scram::ALL.into_iter()).filter(|scram| self.mechanism.is_none_or(|it| it == *scram))
     }
@@ -138,15 +139,15 @@ fn password(path: &std::path::Path) -> Result<String, Failure> {
 }
 
 async fn list(client: &mut Client, user: Option<&str>) -> Result<Vec<Credential>, Failure> {
-    let users = user.map(|it| vec![UserName::default().with_name(text(it))]);
+    let users = user.map(|it| vec![UserName::default().with_name(str_bytes(it))]);
     let request = DescribeUserScramCredentialsRequest::default().with_users(users);
     let response = client.call(None, |_| request).await?;
     let what = || "DescribeUserScramCredentials".to_owned();
-    check_said(response.error_code, response.error_message.as_ref(), what)?;
+    check_with_message(response.error_code, response.error_message.as_ref(), what)?;
     let mut rows = Vec::new();
     for result in response.results {
         let what = || format!("user {}", result.user);
-        check_said(result.error_code, result.error_message.as_ref(), what)?;
+        check_with_message(result.error_code, result.error_message.as_ref(), what)?;
         rows.extend(result.credential_infos.iter().map(|it| Credential {
             user: result.user.to_string(),
             mechanism: Scram::from_code(it.mechanism).map_or("unknown", Scram::name),
@@ -164,6 +165,6 @@ async fn alter(
     let response = client.call(None, |_| request).await?;
     response.results.iter().try_for_each(|it| {
         let what = || format!("user {}", it.user);
-        check_said(it.error_code, it.error_message.as_ref(), what)
+        check_with_message(it.error_code, it.error_message.as_ref(), what)
     })
 }

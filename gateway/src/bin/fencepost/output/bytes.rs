@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use serde_json::{Map, Value};
 
 /// Inserts `bytes` under `name` if they are UTF-8 or null, else in hexadecimal under `{name}Hex`.
-pub(crate) fn put(into: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
+pub(crate) fn insert_bytes(into: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
     match bytes.map(std::str::from_utf8) {
         None => drop(into.insert(name.to_owned(), Value::Null)),
         Some(Ok(text)) => drop(into.insert(name.to_owned(), text.into())),
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes_stand_for_bytes() {
+    fn escapes_decode_to_bytes() {
         assert_eq!(unescape(r"a\tb\n\x00\xfF\\ü").unwrap(), {
             let mut bytes = b"a\tb\n\x00\xff\\".to_vec();
             bytes.extend_from_slice("ü".as_bytes());

@@ -38,7 +38,7 @@ pub(crate) enum Format {
 pub(crate) enum Failure {
     /// The broker rejected a request, or a check found a problem.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// Findings in a store, on several lines.
     #[error("{0}")]
     Report(String),
@@ -56,7 +56,7 @@ pub(crate) enum Failure {
     Inconclusive(String),
     /// The command failed, but has output to print.
     #[error("{why}")]
-    Partly {
+    WithOutput {
         /// The output.
         output: String,
         /// What went wrong.
@@ -66,36 +66,36 @@ pub(crate) enum Failure {
 
 impl Failure {
     /// Attaches output to print despite this failure.
-    pub(crate) fn after(self, output: String) -> Self {
-        Self::Partly {
+    pub(crate) fn with_output(self, output: String) -> Self {
+        Self::WithOutput {
             output,
             why: Box::new(self),
         }
     }
 
     /// Whether this is a connection failure or timeout, which would affect other requests too.
-    pub(crate) fn is_of_the_connection(&self) -> bool {
+    pub(crate) fn is_connection_error(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::TimedOut(_))
     }
 
     /// Whether [`check`] created this failure from `error`.
     pub(crate) fn is(&self, error: ResponseError) -> bool {
         let (name, code) = (gateway::metrics::error_name(error.code()), error.code());
-        matches!(self, Self::Refused(text) if text.contains(&format!(": {name} ({code})")))
+        matches!(self, Self::Rejected(text) if text.contains(&format!(": {name} ({code})")))
     }
 
     fn print(&self) {
         match self {
-            Self::Partly { why, .. } => why.print(),
+            Self::WithOutput { why, .. } => why.print(),
             Self::Report(lines) => print_error(&escape_except(lines, &['\n'])),
-            other => complain(other),
+            other => print_diagnostic(other),
         }
     }
 
     fn code(&self) -> u8 {
         match self {
-            Self::Partly { why, .. } => why.code(),
-            Self::Refused(_) | Self::Report(_) => 1,
+            Self::WithOutput { why, .. } => why.code(),
+            Self::Rejected(_) | Self::Report(_) => 1,
             Self::Usage(_) => 2,
             Self::Unreachable(_) => 3,
             Self::TimedOut(_) | Self::Inconclusive(_) => 4,
@@ -117,7 +117,7 @@ pub(crate) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Fail
                 }
                 _ => "",
             };
-            Err(Failure::Refused(format!(
+            Err(Failure::Rejected(format!(
                 "{}: {name} ({code}){advice}",
                 what()
             )))
@@ -126,19 +126,19 @@ pub(crate) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Fail
 }
 
 /// Like [`check`], but includes the broker's error message.
-pub(crate) fn check_said(
+pub(crate) fn check_with_message(
     code: i16,
     message: Option<&StrBytes>,
     what: impl FnOnce() -> String,
 ) -> Result<(), Failure> {
-    let said = message.map(StrBytes::as_str).unwrap_or_default();
+    let detail = message.map(StrBytes::as_str).unwrap_or_default();
     check(code, what).map_err(|failure| match failure {
         // The broker's message replaces the generic advice, unless it is a single word, which only
         // repeats the error code.
-        Failure::Refused(text) if said.contains(' ') => {
+        Failure::Rejected(text) if detail.contains(' ') => {
             let end = format!("({code})");
             let head = text.rsplit_once(&end).map_or(&*text, |(head, _)| head);
-            Failure::Refused(format!("{head}{end}: {said}"))
+            Failure::Rejected(format!("{head}{end}: {detail}"))
         }
         other => other,
     })
@@ -163,7 +163,7 @@ pub(crate) trait Row: Serialize + Default {
 
 /// `rows` as text that ends with a line break.
 pub(crate) fn render<R: Row>(rows: &[R], format: Format) -> Result<String, Failure> {
-    let failed = |error: serde_json::Error| Failure::Refused(error.to_string());
+    let failed = |error: serde_json::Error| Failure::Rejected(error.to_string());
     match format {
         Format::Table => Ok(table(rows, false)),
         Format::Wide => Ok(table(rows, true)),
@@ -182,7 +182,7 @@ pub(crate) fn render<R: Row>(rows: &[R], format: Format) -> Result<String, Failu
 /// Lists the fields and columns of `R` in each format.
 pub(crate) fn help<R: Row>() -> Result<String, Failure> {
     let row = serde_json::to_value(R::default());
-    let row = row.map_err(|error| Failure::Refused(error.to_string()))?;
+    let row = row.map_err(|error| Failure::Rejected(error.to_string()))?;
     let mut text = schema("json, yaml: a list of rows; jsonl: one row per line", &row);
     let (columns, more) = (R::HEADINGS.join(" "), R::WIDE.join(" "));
     text.extend(["table: ", &columns, "\n"]);
@@ -279,7 +279,7 @@ pub(crate) fn or_dash<T: ToString>(value: Option<T>) -> String {
 fn yaml(value: &Value) -> Result<String, Failure> {
     let options = serde_saphyr::ser_options! { compact_list_indent: false };
     serde_saphyr::to_string_with_options(&QuotedStrings(value), options)
-        .map_err(|error| Failure::Refused(format!("failed to format YAML: {error}")))
+        .map_err(|error| Failure::Rejected(format!("failed to format YAML: {error}")))
 }
 
 /// Double-quotes every string value, so that no YAML reader resolves one to another type.
@@ -302,7 +302,7 @@ impl Serialize for QuotedStrings<'_> {
 pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
     let (output, failure) = match outcome {
         Ok(output) => (output, None),
-        Err(Failure::Partly { output, why }) => (output, Some(*why)),
+        Err(Failure::WithOutput { output, why }) => (output, Some(*why)),
         Err(failure) => (String::new(), Some(failure)),
     };
     if let Some(failure) = failure.as_ref().filter(|_| output.is_empty()) {
@@ -328,23 +328,23 @@ pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
         // The reader closed the pipe, as `head` does.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => {
-            complain(&format!("failed to write to standard output: {error}"));
+            print_diagnostic(&format!("failed to write to standard output: {error}"));
             ExitCode::FAILURE
         }
     }
 }
 
 /// Separates several error messages in one string.
-pub(crate) const NEXT_COMPLAINT: &str = "\nfencepost: ";
+pub(crate) const MESSAGE_SEPARATOR: &str = "\nfencepost: ";
 
 /// Prints an error on standard error.
-pub(crate) fn complain(what: &dyn std::fmt::Display) {
+pub(crate) fn print_diagnostic(what: &dyn std::fmt::Display) {
     let lines: Vec<String> = what
         .to_string()
-        .split(NEXT_COMPLAINT)
+        .split(MESSAGE_SEPARATOR)
         .map(printable)
         .collect();
-    print_error(&lines.join(NEXT_COMPLAINT));
+    print_error(&lines.join(MESSAGE_SEPARATOR));
 }
 
 fn print_error(text: &str) {
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn every_format_has_the_same_facts() {
+    fn every_format_renders_the_same_rows() {
         let rows = || Nested {
             name: "a: \"b\"",
             list: vec![Pair("x", 1)],
@@ -442,10 +442,10 @@ mod tests {
     }
 
     #[test]
-    fn codes_become_words() {
+    fn error_codes_are_printed_by_name() {
         assert_eq!(check(0, String::new), Ok(()));
-        let refused = check(25, || "group g".to_owned()).unwrap_err();
-        assert_eq!(refused.to_string(), "group g: UNKNOWN_MEMBER_ID (25)");
+        let failure = check(25, || "group g".to_owned()).unwrap_err();
+        assert_eq!(failure.to_string(), "group g: UNKNOWN_MEMBER_ID (25)");
         let unknown = check(9999, || "group g".to_owned()).unwrap_err();
         assert_eq!(unknown.to_string(), "group g: UNKNOWN (9999)");
     }

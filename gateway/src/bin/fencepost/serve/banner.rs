@@ -13,10 +13,10 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Prints the banner on standard error, or as one log line if the log is machine-readable.
 pub(crate) fn show(config: &Config, addresses: &Addresses) {
-    if logging::is_for_machines(config) {
+    if logging::is_machine_readable(config) {
         let listeners = addresses.listeners.iter();
         let listeners: Vec<_> = listeners
-            .map(|(name, told)| format!("{name}://{told}"))
+            .map(|(name, advertised)| format!("{name}://{advertised}"))
             .collect();
         tracing::info!(
             version = VERSION,
@@ -44,24 +44,24 @@ fn text(config: &Config, addresses: &Addresses) -> String {
         "os" => "acknowledged records survive a process crash, not power loss (flush.policy=os)",
         _ => "none: all data is lost when this process exits",
     };
-    let place = match &config.store {
+    let store = match &config.store {
         StoreKind::Sled => format!("sled: in {}", config.data_dir.display()),
         StoreKind::Kv { root } => format!("sled:?layout=kv in {}", root.display()),
         StoreKind::Remote(server) => server.to_string(),
         StoreKind::Memory | StoreKind::Strict { .. } => format!("{}:", config.store.label()),
     };
     let mut text = format!(
-        "\nfencepost {VERSION}, broker {}\n  store       {place}\n  durability  {durability}\n",
+        "\nfencepost {VERSION}, broker {}\n  store       {store}\n  durability  {durability}\n",
         config.broker_id.0
     );
-    for (name, told) in &addresses.listeners {
+    for (name, advertised) in &addresses.listeners {
         // Writing to a string cannot fail.
-        let line = writeln!(text, "  {name:<11} advertised as {told}");
+        let line = writeln!(text, "  {name:<11} advertised as {advertised}");
         line.unwrap_or_default();
     }
     let first = config.listeners.first().map(|listener| &listener.name);
-    let reach = first.and_then(|name| addresses.listeners.get(name));
-    let reach = reach.unwrap_or(&addresses.kafka);
+    let bootstrap = first.and_then(|name| addresses.listeners.get(name));
+    let bootstrap = bootstrap.unwrap_or(&addresses.kafka);
     let has_tls = config.broker.settings.is("admin.tls.enable");
     let admin = format!(
         "http{}://{}",
@@ -72,7 +72,7 @@ fn text(config: &Config, addresses: &Addresses) -> String {
         text,
         "  console     {admin}/\n  \
          admin       {admin}/readyz?verbose  {admin}/metrics\n\n  \
-         echo hello | kcat -P -b {reach} -t greetings -X enable.idempotence=true\n\n"
+         echo hello | kcat -P -b {bootstrap} -t greetings -X enable.idempotence=true\n\n"
     );
     rest.unwrap_or_default();
     text

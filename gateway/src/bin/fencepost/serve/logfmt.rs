@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_quoted_where_they_have_to_be() {
+    fn values_are_quoted_only_when_needed() {
         for (value, shown) in [
             ("fsync", "fsync"),
             ("a/b:1,2", "a/b:1,2"),

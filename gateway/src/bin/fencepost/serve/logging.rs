@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use gateway::config::{Config, ConfigError, LogFormat, Settings};
-use store_adapter::guard::panics_are_told;
+use store_adapter::guard::is_catching_panics;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::LevelFilter;
@@ -14,7 +14,7 @@ use super::targets::with_current_paths;
 use crate::output::printable;
 
 /// Whether the log format is machine-readable.
-pub(crate) fn is_for_machines(config: &Config) -> bool {
+pub(crate) fn is_machine_readable(config: &Config) -> bool {
     match config.log_format {
         LogFormat::Json | LogFormat::Logfmt => true,
         LogFormat::Pretty => false,
@@ -27,17 +27,17 @@ pub(crate) fn is_for_machines(config: &Config) -> bool {
 /// # Errors
 /// If the filter is invalid.
 pub(crate) fn filter(config: &Config, settings: &Settings) -> Result<EnvFilter, ConfigError> {
-    let refuse = |why: String| settings.refuse("logging.filter", why);
+    let invalid = |why: String| settings.invalid_value("logging.filter", why);
     // The parser accepts any word as a target name, so a misspelled level would silence all other
     // targets.
     let words = config.log_filter.split(',').map(str::trim);
-    let mut alone = words.filter(|word| !word.is_empty() && !word.contains(['=', '[', ':']));
-    if let Some(word) = alone.find(|word| word.parse::<LevelFilter>().is_err()) {
+    let mut bare_words = words.filter(|word| !word.is_empty() && !word.contains(['=', '[', ':']));
+    if let Some(word) = bare_words.find(|word| word.parse::<LevelFilter>().is_err()) {
         let levels = "off, error, warn, info, debug or trace, or target=level";
-        return Err(refuse(format!("{levels}; {word:?} is not a log level")));
+        return Err(invalid(format!("{levels}; {word:?} is not a log level")));
     }
     EnvFilter::try_new(with_current_paths(&config.log_filter))
-        .map_err(|error| refuse(format!("a valid log filter ({error})")))
+        .map_err(|error| invalid(format!("a valid log filter ({error})")))
 }
 
 /// Starts logging. Call this only once.
@@ -54,7 +54,7 @@ pub(crate) fn start(config: &Config, settings: &Settings) -> Result<(), ConfigEr
         .with_writer(io::stderr);
     if config.log_format == LogFormat::Logfmt {
         builder.event_format(Logfmt).init();
-    } else if is_for_machines(config) {
+    } else if is_machine_readable(config) {
         builder.json().flatten_event(true).init();
     } else {
         let colours = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
@@ -72,7 +72,7 @@ pub(crate) fn start(config: &Config, settings: &Settings) -> Result<(), ConfigEr
             .init();
     }
     std::panic::set_hook(Box::new(|panic| {
-        if panics_are_told() {
+        if is_catching_panics() {
             return;
         }
         let payload = panic.payload();

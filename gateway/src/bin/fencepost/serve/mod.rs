@@ -20,7 +20,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::arguments::{Serve, environment};
 use crate::commands::configuration;
-use crate::output::{self, Format, complain};
+use crate::output::{self, Format, print_diagnostic};
 use crate::signals::Signals;
 
 const FAILED: u8 = 1;
@@ -43,7 +43,7 @@ pub(crate) fn run(arguments: &Serve) -> ExitCode {
     match configured {
         Ok(config) => serve(config, arguments.print_addresses),
         Err(error) => {
-            complain(&error);
+            print_diagnostic(&error);
             ExitCode::from(USAGE)
         }
     }
@@ -53,7 +53,7 @@ fn serve(config: Config, print_addresses: bool) -> ExitCode {
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
-    open_as_many_files_as_allowed();
+    raise_open_file_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();
@@ -74,7 +74,7 @@ fn serve(config: Config, print_addresses: bool) -> ExitCode {
 
 /// Raises the soft open-file limit (often 1024) to the hard limit, as a JVM does. Each connection
 /// needs a file descriptor.
-fn open_as_many_files_as_allowed() {
+fn raise_open_file_limit() {
     /// `OPEN_MAX` of macOS, which may reject its own hard limit of infinity.
     const FALLBACK: u64 = 10_240;
     let limit = getrlimit(Resource::Nofile);
@@ -137,7 +137,7 @@ async fn run_gateway(config: Config, print_addresses: bool) -> ExitCode {
 
 /// The broker's signal handlers. Unhandled, SIGHUP and SIGUSR1 would kill it without a drain.
 struct BrokerSignals {
-    ending: Signals,
+    termination: Signals,
     hang_up: Signal,
     user1: Signal,
 }
@@ -145,7 +145,7 @@ struct BrokerSignals {
 impl BrokerSignals {
     fn new() -> io::Result<Self> {
         Ok(Self {
-            ending: Signals::new()?,
+            termination: Signals::new()?,
             hang_up: signal(SignalKind::hangup())?,
             user1: signal(SignalKind::user_defined1())?,
         })
@@ -156,7 +156,7 @@ impl BrokerSignals {
     async fn stop(&mut self, gateway: Option<&Gateway>) -> &'static str {
         loop {
             tokio::select! {
-                name = self.ending.next() => return name,
+                name = self.termination.next() => return name,
                 _ = self.hang_up.recv() => {
                     let why = "restart the broker to apply configuration changes";
                     tracing::warn!(signal = "SIGHUP", "reloading is not supported; {why}");

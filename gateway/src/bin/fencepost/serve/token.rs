@@ -23,7 +23,7 @@ pub(super) fn generate(settings: &Settings) -> Result<(), ConfigError> {
     match create() {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             let allowed = format!("a file that --generate-admin-token can create ({error})");
-            Err(settings.refuse(KEY, allowed))
+            Err(settings.invalid_value(KEY, allowed))
         }
         _ => Ok(()),
     }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::partition::testing::Numbers;
+use crate::partition::testing::SeededRng;
 
 /// Builds pieces of ten offsets each, from their sizes and timestamps.
 fn pieces(bytes_and_times: &[(u64, i64)]) -> Vec<Piece> {
@@ -15,7 +15,7 @@ fn pieces(bytes_and_times: &[(u64, i64)]) -> Vec<Piece> {
 }
 
 /// A log of four cleanable pieces of 100 bytes. The last is in the active file.
-const LOOK: Look = Look {
+const INPUT: PlannerInput = PlannerInput {
     clean_upto: 0,
     settled: 30,
     upto: 40,
@@ -24,15 +24,19 @@ const LOOK: Look = Look {
     segment_bytes: 1_000_000,
     segment_ms: 1_000_000,
 };
-const FOUR: [(u64, i64); 4] = [(100, 0), (100, 100), (100, 200), (100, 300)];
+const FOUR_PIECES: [(u64, i64); 4] = [(100, 0), (100, 100), (100, 200), (100, 300)];
 
-fn planned(rules: CompactionRules, look: Look) -> Option<(i64, bool)> {
-    planned_beside(rules, look, 0)
+fn planned(rules: CompactionRules, input: PlannerInput) -> Option<(i64, bool)> {
+    planned_with_clean(rules, input, 0)
 }
 
-fn planned_beside(rules: CompactionRules, look: Look, clean_bytes: u64) -> Option<(i64, bool)> {
-    let mut planner = Planner::new(rules, look);
-    for piece in pieces(&FOUR) {
+fn planned_with_clean(
+    rules: CompactionRules,
+    input: PlannerInput,
+    clean_bytes: u64,
+) -> Option<(i64, bool)> {
+    let mut planner = Planner::new(rules, input);
+    for piece in pieces(&FOUR_PIECES) {
         planner.push(&piece);
     }
     let plan = planner.finish(clean_bytes);
@@ -41,63 +45,76 @@ fn planned_beside(rules: CompactionRules, look: Look, clean_bytes: u64) -> Optio
 }
 
 #[test]
-fn the_part_that_is_new_decides() {
+fn dirty_ratio_decides_whether_a_pass_is_due() {
     let rules = CompactionRules::default();
-    assert_eq!(planned(rules, LOOK), Some((40, false)));
+    assert_eq!(planned(rules, INPUT), Some((40, false)));
     for (clean_bytes, expected) in [(299, Some((40, false))), (300, None), (10_000, None)] {
-        let found = planned_beside(rules, LOOK, clean_bytes);
+        let found = planned_with_clean(rules, INPUT, clean_bytes);
         assert_eq!(found, expected, "{clean_bytes}");
     }
     let eager = CompactionRules {
         min_dirty_ratio: 0,
         ..rules
     };
-    let beside_much = planned_beside(eager, LOOK, 1 << 40);
-    assert_eq!(beside_much, Some((40, false)));
+    let mostly_clean = planned_with_clean(eager, INPUT, 1 << 40);
+    assert_eq!(mostly_clean, Some((40, false)));
     let never = CompactionRules {
-        min_dirty_ratio: WHOLE,
+        min_dirty_ratio: RATIO_ONE,
         ..rules
     };
-    assert_eq!(planned(never, LOOK), None);
+    assert_eq!(planned(never, INPUT), None);
     // Neither the clean section nor the active file counts as dirty.
     assert_eq!(
         planned(
             eager,
-            Look {
+            PlannerInput {
                 clean_upto: 30,
-                ..LOOK
+                ..INPUT
             }
         ),
         None
     );
-    assert_eq!(planned(eager, Look { settled: 0, ..LOOK }), None);
+    assert_eq!(
+        planned(
+            eager,
+            PlannerInput {
+                settled: 0,
+                ..INPUT
+            }
+        ),
+        None
+    );
 }
 
 #[test]
-fn nothing_behind_the_bound_is_planned() {
+fn plan_ends_at_the_upper_bound() {
     let eager = CompactionRules {
         min_dirty_ratio: 0,
         ..CompactionRules::default()
     };
     for (upto, expected) in [(40, Some((40, false))), (25, Some((25, false))), (0, None)] {
-        assert_eq!(planned(eager, Look { upto, ..LOOK }), expected, "{upto}");
+        assert_eq!(
+            planned(eager, PlannerInput { upto, ..INPUT }),
+            expected,
+            "{upto}"
+        );
     }
 }
 
 #[test]
-fn nothing_is_looked_for_behind_what_is_too_young() {
+fn planner_is_idle_if_the_first_piece_is_within_min_lag() {
     let rules = CompactionRules {
         min_lag_ms: 1_001,
         ..CompactionRules::default()
     };
-    let mut planner = Planner::new(rules, LOOK);
+    let mut planner = Planner::new(rules, INPUT);
     assert!(!planner.is_idle());
-    planner.push(&pieces(&FOUR)[0]);
+    planner.push(&pieces(&FOUR_PIECES)[0]);
     assert!(planner.is_idle());
 }
 
 #[test]
-fn young_records_are_left_alone() {
+fn records_within_min_compaction_lag_are_excluded() {
     for (min_lag_ms, expected) in [
         (700, Some((40, false))),
         (701, Some((30, false))),
@@ -109,36 +126,36 @@ fn young_records_are_left_alone() {
             min_dirty_ratio: 0,
             ..CompactionRules::default()
         };
-        assert_eq!(planned(rules, LOOK), expected, "{min_lag_ms}");
+        assert_eq!(planned(rules, INPUT), expected, "{min_lag_ms}");
     }
 }
 
 #[test]
-fn old_records_do_not_wait() {
-    let planned = |rules, look| planned_beside(rules, look, 1 << 40);
+fn max_compaction_lag_overrides_the_dirty_ratio() {
+    let planned = |rules, input| planned_with_clean(rules, input, 1 << 40);
     for (max_lag_ms, expected) in [(999, Some((40, true))), (1_000, None)] {
         let rules = CompactionRules {
             max_lag_ms,
             ..CompactionRules::default()
         };
-        assert_eq!(planned(rules, LOOK), expected, "{max_lag_ms}");
+        assert_eq!(planned(rules, INPUT), expected, "{max_lag_ms}");
         // The pass is also due if the active file may not be sealed.
-        let open = Look {
+        let open = PlannerInput {
             may_seal: false,
-            ..LOOK
+            ..INPUT
         };
         assert_eq!(
             planned(rules, open),
             expected.map(|(upto, _)| (upto, false))
         );
         // It is not due if all records are in that file.
-        let open = Look { settled: 0, ..open };
+        let open = PlannerInput { settled: 0, ..open };
         assert_eq!(planned(rules, open), None);
     }
 }
 
 #[test]
-fn a_segment_that_would_be_closed_closes_the_file() {
+fn segment_bytes_or_segment_ms_seals_the_active_file() {
     let rules = CompactionRules::default();
     for (segment_bytes, segment_ms, seal) in [
         (99, 1_000, true),
@@ -146,47 +163,47 @@ fn a_segment_that_would_be_closed_closes_the_file() {
         (100, 699, true),
         (100, 700, false),
     ] {
-        let look = Look {
+        let input = PlannerInput {
             segment_bytes,
             segment_ms,
-            ..LOOK
+            ..INPUT
         };
         let what = format!("{segment_bytes} {segment_ms}");
-        assert_eq!(planned(rules, look), Some((40, seal)), "{what}");
+        assert_eq!(planned(rules, input), Some((40, seal)), "{what}");
     }
 }
 
 #[test]
-fn parts_of_many_pieces_never_hide_that_it_is_time() {
-    let (mut due, mut waits, mut told) = (0, 0, 0);
+fn precheck_on_parts_never_misses_a_due_pass() {
+    let (mut due, mut not_due, mut ruled_out) = (0, 0, 0);
     for case in 0..20_000 {
-        let mut numbers = Numbers(case);
-        let count = numbers.below(7) + 1;
+        let mut rng = SeededRng(case);
+        let count = rng.below(7) + 1;
         let log: Vec<(u64, i64)> = (0..count)
-            .map(|_| (numbers.below(99).unsigned_abs() + 1, numbers.below(1_000)))
+            .map(|_| (rng.below(99).unsigned_abs() + 1, rng.below(1_000)))
             .collect();
         let log = pieces(&log);
-        let settled = numbers.below(count + 1);
-        let clean = numbers.below(settled + 1);
+        let settled = rng.below(count + 1);
+        let clean = rng.below(settled + 1);
         let or_never = |number: i64, never: i64| if number % 2 == 0 { number } else { never };
-        let look = Look {
+        let input = PlannerInput {
             clean_upto: clean * 10,
             settled: settled * 10,
-            upto: numbers.below(count * 10 + 1),
-            now_ms: 1_000 + numbers.below(1_000),
-            may_seal: numbers.below(2) == 0,
-            segment_bytes: numbers.below(300) + 1,
-            segment_ms: numbers.below(2_000) + 1,
+            upto: rng.below(count * 10 + 1),
+            now_ms: 1_000 + rng.below(1_000),
+            may_seal: rng.below(2) == 0,
+            segment_bytes: rng.below(300) + 1,
+            segment_ms: rng.below(2_000) + 1,
         };
         let rules = CompactionRules {
-            min_dirty_ratio: u32::try_from(numbers.below(WHOLE.into())).unwrap(),
-            min_lag_ms: or_never(numbers.below(1_000), 0),
-            max_lag_ms: or_never(numbers.below(2_000), i64::MAX),
+            min_dirty_ratio: u32::try_from(rng.below(RATIO_ONE.into())).unwrap(),
+            min_lag_ms: or_never(rng.below(1_000), 0),
+            max_lag_ms: or_never(rng.below(2_000), i64::MAX),
             ..CompactionRules::default()
         };
         let settled = usize::try_from(settled).unwrap();
         let clean = usize::try_from(clean).unwrap();
-        let mut planner = Planner::new(rules, look);
+        let mut planner = Planner::new(rules, input);
         for piece in &log[clean..] {
             planner.push(piece);
         }
@@ -196,7 +213,7 @@ fn parts_of_many_pieces_never_hide_that_it_is_time() {
         let mut parts: Vec<Piece> = Vec::new();
         for (at, piece) in log.iter().enumerate() {
             match parts.last_mut() {
-                Some(last) if at < settled && numbers.below(2) == 0 => {
+                Some(last) if at < settled && rng.below(2) == 0 => {
                     last.last = piece.last;
                     last.bytes += piece.bytes;
                     last.max_timestamp = last.max_timestamp.max(piece.max_timestamp);
@@ -204,22 +221,22 @@ fn parts_of_many_pieces_never_hide_that_it_is_time() {
                 _ => parts.push(*piece),
             }
         }
-        let mut planner = Planner::new(rules, look);
+        let mut planner = Planner::new(rules, input);
         if let Some(first) = log.get(clean) {
             planner.begins(first.max_timestamp);
         }
         for part in &parts {
             planner.push_part(part);
         }
-        let clean = parts.iter().filter(|part| part.last < look.clean_upto);
+        let clean = parts.iter().filter(|part| part.last < input.clean_upto);
         let may_be = planner.finish(clean.map(|part| part.bytes).sum()).is_some();
         assert!(may_be || !is_due, "case {case}");
         due += u32::from(is_due);
-        waits += u32::from(!is_due);
-        told += u32::from(!may_be);
+        not_due += u32::from(!is_due);
+        ruled_out += u32::from(!may_be);
     }
     assert!(
-        due > 2_000 && told > waits / 2,
-        "{due} due, {told} of {waits}"
+        due > 2_000 && ruled_out > not_due / 2,
+        "{due} due, {ruled_out} of {not_due}"
     );
 }

@@ -1,7 +1,7 @@
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Message, StrBytes};
 
-use super::super::samples::{Rng, body, offered};
+use super::super::samples::{Rng, body, supported_versions};
 use super::*;
 use crate::protocol::api::api_table;
 
@@ -21,7 +21,7 @@ macro_rules! define_ranges {
 api_list!(define_ranges);
 
 #[test]
-fn offered_versions_are_within_what_the_decoder_reads() {
+fn decoder_covers_every_supported_version() {
     for (row, (key, min, max)) in api_table().iter().zip(ranges()) {
         assert_eq!(row.key, key);
         assert!(
@@ -39,7 +39,7 @@ fn offered_versions_are_within_what_the_decoder_reads() {
 }
 
 #[test]
-fn keys_and_versions_outside_the_list_close() {
+fn unsupported_keys_and_versions_close_the_connection() {
     for (key, version) in [(0, 2), (0, 14), (1, 3), (3, 14), (22, 6), (18, 5), (18, -1)] {
         assert_eq!(
             decode(key, version, Bytes::new()).unwrap_err(),
@@ -57,7 +57,7 @@ fn keys_and_versions_outside_the_list_close() {
 #[test]
 fn requests_decode_to_their_variant() {
     let mut rng = Rng(1);
-    for (key, version) in offered() {
+    for (key, version) in supported_versions() {
         let request = decode(key, version, body(key, version, &mut rng)).unwrap();
         assert_eq!(request.key(), key);
     }

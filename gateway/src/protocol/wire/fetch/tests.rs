@@ -96,7 +96,7 @@ fn reply(rng: &mut Rng) -> FetchReply {
         } else {
             Vec::new()
         },
-        room: AnswerRoom::default(),
+        room: ResponseReservation::default(),
     }
 }
 
@@ -128,7 +128,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn encodes_what_kafka_protocol_encodes(seed: u64, correlation_id: i32) {
+    fn encoding_matches_the_kafka_protocol_crate(seed: u64, correlation_id: i32) {
         let reply = reply(&mut Rng(seed));
         for version in 4..=18 {
             let segments = encode(&reply, version, correlation_id).unwrap();
@@ -180,7 +180,7 @@ fn large_batches_are_sent_by_reference() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn what_is_in_a_file_is_sent_from_there() {
+fn file_ranges_are_sent_by_reference() {
     let dir = tempfile::tempdir().unwrap();
     let volume = PosixVolume::open(dir.path()).unwrap();
     let path = VolumePath::root().join("a");
@@ -209,7 +209,7 @@ fn small_batches_share_one_segment() {
 }
 
 #[test]
-fn a_name_that_no_version_can_carry_is_an_error() {
+fn oversized_topic_name_fails_in_versions_with_names() {
     let mut reply = one_partition(Vec::new());
     reply.topics[0].name = StrBytes::from_string("a".repeat(32_768));
     assert!(encode(&reply, 4, 1).is_err());

@@ -2,7 +2,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::super::codec;
-use super::super::samples::{Rng, body, offered};
+use super::super::samples::{Rng, body, supported_versions};
 use super::super::schema;
 use super::*;
 use crate::protocol::api::api_table;
@@ -20,18 +20,18 @@ const CREATE_TOPICS: i16 = 19;
 const DELETE_TOPICS: i16 = 20;
 
 #[test]
-fn every_offered_key_has_a_schema_and_no_other_has() {
-    let offered: Vec<i16> = api_table().iter().map(|row| row.key).collect();
+fn exactly_the_supported_keys_have_a_schema() {
+    let supported: Vec<i16> = api_table().iter().map(|row| row.key).collect();
     for key in -1000..1000 {
         let known = schema::message(key).is_some();
-        assert_eq!(known, offered.contains(&key), "key {key}");
+        assert_eq!(known, supported.contains(&key), "key {key}");
     }
 }
 
 #[test]
 fn flexible_versions_are_those_of_the_decoder() {
     use kafka_protocol::messages::ApiKey;
-    for (key, version) in offered() {
+    for (key, version) in supported_versions() {
         let flexible = version >= schema::message(key).unwrap().flexible_from;
         let header = ApiKey::try_from(key)
             .unwrap()
@@ -46,7 +46,7 @@ proptest! {
     #[test]
     fn valid_requests_are_accepted_and_consumed(seed: u64) {
         let mut rng = Rng(seed);
-        for (key, version) in offered() {
+        for (key, version) in supported_versions() {
             let bytes = body(key, version, &mut rng);
             prop_assert_eq!(
                 check(key, version, &bytes),
@@ -57,9 +57,9 @@ proptest! {
     }
 
     #[test]
-    fn what_is_accepted_decodes(seed: u64) {
+    fn mutated_request_decodes_exactly_when_it_is_accepted(seed: u64) {
         let mut rng = Rng(seed);
-        for (key, version) in offered() {
+        for (key, version) in supported_versions() {
             let mut bytes = body(key, version, &mut rng).to_vec();
             for _ in 0..rng.below(4) {
                 mutate(&mut bytes, &mut rng);
@@ -75,8 +75,8 @@ proptest! {
     }
 
     #[test]
-    fn noise_is_refused_or_decodes(noise in prop::collection::vec(any::<u8>(), 0..40)) {
-        for (key, version) in offered() {
+    fn random_bytes_are_rejected_or_decode(noise in prop::collection::vec(any::<u8>(), 0..40)) {
+        for (key, version) in supported_versions() {
             let accepted = check(key, version, &noise).is_ok();
             let decoded = codec::decode(key, version, Bytes::from(noise.clone()));
             prop_assert_eq!(accepted, decoded.is_ok(), "key {} v{}", key, version);
@@ -107,7 +107,7 @@ fn mutate(bytes: &mut Vec<u8>, rng: &mut Rng) {
 #[test]
 fn every_prefix_of_a_valid_request_is_truncated() {
     let mut rng = Rng(7);
-    for (key, version) in offered() {
+    for (key, version) in supported_versions() {
         let bytes = body(key, version, &mut rng);
         for cut in 0..bytes.len() {
             let error = check(key, version, &bytes[..cut]).unwrap_err();
@@ -119,7 +119,7 @@ fn every_prefix_of_a_valid_request_is_truncated() {
 
 /// Without validation, these bodies make the decoder abort the process on allocation failure.
 #[test]
-fn hostile_counts_are_refused() {
+fn oversized_array_lengths_are_rejected() {
     let max = [0x7f, 0xff, 0xff, 0xff];
     assert_eq!(
         check(METADATA, 1, &max),
@@ -339,7 +339,7 @@ fn unknown_tags_are_skipped_within_bounds() {
 }
 
 #[test]
-fn bytes_left_over_are_ignored() {
+fn trailing_bytes_are_ignored() {
     assert_eq!(check(METADATA, 0, &[0, 0, 0, 0, 1, 2, 3]), Ok(4));
     assert_eq!(check(METADATA, 9, &[0, 1, 0, 0, 0, 9, 9]), Ok(5));
 }

@@ -2,7 +2,7 @@ use kafka_protocol::messages::RequestHeader;
 use kafka_protocol::protocol::Encodable;
 use proptest::prelude::*;
 
-use super::super::samples::{Rng, offered};
+use super::super::samples::{Rng, supported_versions};
 use super::*;
 
 fn frame(bytes: &[u8]) -> Result<(Header, Bytes), CloseReason> {
@@ -32,11 +32,11 @@ fn only_produce_may_be_large() {
 }
 
 #[test]
-fn short_frames_close() {
+fn truncated_headers_are_malformed() {
     let whole = [0, 3, 0, 9, 0, 0, 0, 1, 0, 1, b'c', 0, 1, 0, 0, 0, 0];
     for len in 0..12 {
-        let refused = frame(&whole[..len]).unwrap_err();
-        assert!(matches!(refused, CloseReason::Malformed(_)), "{len} bytes");
+        let error = frame(&whole[..len]).unwrap_err();
+        assert!(matches!(error, CloseReason::Malformed(_)), "{len} bytes");
     }
     let (header, body) = frame(&whole).unwrap();
     assert_eq!(header.client_id.as_deref(), Some("c"));
@@ -44,7 +44,7 @@ fn short_frames_close() {
 }
 
 #[test]
-fn keys_that_are_not_offered_close() {
+fn unsupported_keys_close_the_connection() {
     for key in [9999_i16, -1, 4, 52, 56] {
         let bytes = [&key.to_be_bytes()[..], &[0, 0, 0, 0, 0, 1, 0xff, 0xff]].concat();
         assert_eq!(frame(&bytes), Err(CloseReason::UnsupportedKey(key)));
@@ -81,9 +81,9 @@ fn any_version_of_api_versions_has_a_header() {
 
 proptest! {
     #[test]
-    fn headers_are_those_of_the_encoder(seed: u64, correlation_id: i32) {
+    fn encoded_headers_round_trip(seed: u64, correlation_id: i32) {
         let mut rng = Rng(seed);
-        for (key, version) in offered() {
+        for (key, version) in supported_versions() {
             let flexible = version >= schema::message(key).unwrap().flexible_from;
             let client_id = rng.maybe_text();
             let mut header = RequestHeader::default()

@@ -114,7 +114,7 @@ fn elements() -> Vec<(i16, Kind, usize)> {
 }
 
 /// Like `elements`, for the transaction APIs.
-fn of_transactions() -> Vec<(i16, Kind, usize)> {
+fn transaction_elements() -> Vec<(i16, Kind, usize)> {
     use kp::add_partitions_to_txn_request as ap;
     use kp::{txn_offset_commit_request as toc, write_txn_markers_request as wm};
     let of = Kind::Struct;
@@ -153,7 +153,7 @@ fn of_transactions() -> Vec<(i16, Kind, usize)> {
 
 #[test]
 fn an_element_takes_at_most_128_times_its_bytes() {
-    let others = of_transactions().into_iter().chain(admin::elements());
+    let others = transaction_elements().into_iter().chain(admin::elements());
     for (key, element, in_memory) in elements().into_iter().chain(others) {
         let schema = message(key).unwrap();
         let row = api_table().into_iter().find(|row| row.key == key).unwrap();
@@ -169,19 +169,19 @@ fn an_element_takes_at_most_128_times_its_bytes() {
 }
 
 #[test]
-fn no_array_is_left_out() {
-    let others = of_transactions().into_iter().chain(admin::elements());
+fn element_tables_list_every_array() {
+    let others = transaction_elements().into_iter().chain(admin::elements());
     let known: Vec<_> = elements().into_iter().chain(others).collect();
     let mut missing = Vec::new();
-    for place in super::super::crowds::places() {
-        let element = format!("{:?}", place.element);
+    for array in super::super::dense_arrays::array_fields() {
+        let element = format!("{:?}", array.element);
         let listed = known
             .iter()
-            .any(|(key, kind, _)| *key == place.key && format!("{kind:?}") == element);
+            .any(|(key, kind, _)| *key == array.key && format!("{kind:?}") == element);
         // Numbers do not grow when decoded, and all strings have the same size in memory.
-        let plain = matches!(place.element, Kind::Fixed(_) | Kind::String);
+        let plain = matches!(array.element, Kind::Fixed(_) | Kind::String);
         if !listed && !plain {
-            missing.push(format!("api {}: array of {element:.60}", place.key));
+            missing.push(format!("api {}: array of {element:.60}", array.key));
         }
     }
     assert!(missing.is_empty(), "{}", missing.join("\n"));

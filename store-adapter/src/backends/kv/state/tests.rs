@@ -2,9 +2,9 @@ use super::*;
 use crate::conformance::batch_of;
 use tokio::sync::oneshot;
 
-struct Nothing;
-impl Floor for Nothing {
-    fn floor(&self, _: u64, _: i64) -> Result<Option<(i64, Meta)>, StoreError> {
+struct NoBatches;
+impl BatchLookup for NoBatches {
+    fn floor(&self, _: u64, _: i64) -> Result<Option<(i64, BatchMeta)>, StoreError> {
         Ok(None)
     }
     fn bytes(&self, _: u64, _: i64, _: i64) -> Result<u64, StoreError> {
@@ -40,29 +40,32 @@ fn trim(start: i64) -> Op {
 }
 
 #[test]
-fn a_group_is_taken_whole_or_not_at_all() {
+fn atomic_write_is_planned_entirely_or_not_at_all() {
     let table = Table::new();
     let mut plan = Plan::new(&table, 1 << 20, 7);
     plan.create(log(), "orders");
     plan.acquire(log(), EPOCH).unwrap();
-    let wrong = plan.group(&[append(0), append(3)], &Nothing);
+    let wrong = plan.atomic_write(&[append(0), append(3)], &NoBatches);
     assert_eq!(wrong, Err(StoreError::EndMismatch { end: 2 }));
     assert_eq!(plan.get(log()).unwrap().bounds, Bounds::default());
-    plan.group(&[append(0), append(2), trim(3), append(4)], &Nothing)
+    plan.atomic_write(&[append(0), append(2), trim(3), append(4)], &NoBatches)
         .unwrap();
     let entry = plan.get(log()).unwrap();
     assert_eq!(entry.bounds, Bounds { start: 3, end: 6 });
-    assert_eq!((entry.before, entry.total, entry.birth), (100, 300, 7));
-    plan.group(&[trim(6)], &Nothing).unwrap();
-    assert_eq!(plan.get(log()).unwrap().before, 300);
-    let round = plan.finish(1);
-    assert_eq!(round.next_birth, 8);
+    assert_eq!(
+        (entry.bytes_before_start, entry.bytes_appended, entry.birth),
+        (100, 300, 7)
+    );
+    plan.atomic_write(&[trim(6)], &NoBatches).unwrap();
+    assert_eq!(plan.get(log()).unwrap().bytes_before_start, 300);
+    let commit = plan.finish(1);
+    assert_eq!(commit.next_birth, 8);
     // An entry and a chunk for each of three batches, the log's entry, and the commit number.
-    assert_eq!(round.changes.len(), 8);
+    assert_eq!(commit.changes.len(), 8);
 }
 
 #[test]
-fn a_log_made_again_has_a_birth_of_its_own() {
+fn recreated_log_gets_new_creation_number() {
     let table = Table::new();
     let mut plan = Plan::new(&table, 1 << 20, 1);
     plan.create(log(), "orders");

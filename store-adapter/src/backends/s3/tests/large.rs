@@ -182,7 +182,10 @@ async fn restarts_and_frees_space(live: usize, loaded: impl FnOnce()) {
         ..Stored::default()
     })));
     let config = config("s3://bucket?endpoint=http://127.0.0.1:1").unwrap();
-    let (engine, claim) = (S3::on(Env::real(), &config, server.clone()), claim(1, 1));
+    let (engine, claim) = (
+        S3::with_objects(Env::real(), &config, server.clone()),
+        claim(1, 1),
+    );
     let (round, logs) = engine.claim(claim).await.unwrap();
     assert_eq!(logs[0].0, head(start, end));
     println!("requests of the claim: {:?}", server.0.lock().requests);
@@ -224,13 +227,13 @@ async fn restarts_and_frees_space(live: usize, loaded: impl FnOnce()) {
 }
 
 #[tokio::test]
-async fn a_large_shard_frees_space_page_by_page() {
+async fn large_shard_frees_space_page_by_page() {
     restarts_and_frees_space(24_000, || {}).await;
 }
 
 #[tokio::test]
 #[ignore = "stage stores: slow, and measures the memory of the process"]
-async fn a_shard_of_a_million_objects_restarts_and_frees_space_in_bounded_memory() {
+async fn million_object_shard_restarts_and_frees_space_in_bounded_memory() {
     const LIVE: usize = 1_000_000;
     let (before, mut resident) = (memory("VmRSS:"), 0);
     restarts_and_frees_space(LIVE, || resident = memory("VmRSS:")).await;

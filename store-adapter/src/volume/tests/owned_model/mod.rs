@@ -24,9 +24,9 @@ use crate::fault::{Fault, plant};
 use crate::ids::{BrokerId, OwnerEpoch};
 use crate::runtime::BoxFuture;
 use crate::volume::memory::{
-    MemoryVolume, Step, StepAnswer, StepFault, StepHook, StepOp, StepOutcome,
+    MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome, StepResult,
 };
-use crate::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
+use crate::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 use crate::volume::{Volume, VolumePath, block_on};
 
 use model::{Bounds, Choice, Model};
@@ -80,21 +80,21 @@ impl StepHook for Gate {
         }))
     }
 
-    fn after(&self, step: &Step, answer: StepAnswer<'_>) {
+    fn after(&self, step: &Step, result: StepResult<'_>) {
         let mut gate = self.0.lock();
         let mut hasher = DefaultHasher::new();
         gate.seen.hash(&mut hasher);
         step.op.hash(&mut hasher);
-        match answer {
-            StepAnswer::Done => 0.hash(&mut hasher),
-            StepAnswer::Number(n) => n.hash(&mut hasher),
-            StepAnswer::Bytes(bytes) => bytes.hash(&mut hasher),
-            StepAnswer::Names(names) => {
+        match result {
+            StepResult::Done => 0.hash(&mut hasher),
+            StepResult::Number(n) => n.hash(&mut hasher),
+            StepResult::Bytes(bytes) => bytes.hash(&mut hasher),
+            StepResult::Names(names) => {
                 for entry in names {
                     entry.name.hash(&mut hasher);
                 }
             }
-            StepAnswer::Failed(error) => error.to_string().hash(&mut hasher),
+            StepResult::Failed(error) => error.to_string().hash(&mut hasher),
         }
         gate.seen = hasher.finish();
     }
@@ -127,7 +127,7 @@ async fn owner(
     acknowledged: Arc<Mutex<Writes>>,
 ) -> Result<(), OwnedError> {
     let instance = u64::from(number) + 1;
-    let present = PresentOwner {
+    let current = CurrentOwner {
         epoch: OwnerEpoch {
             assignment: 1,
             instance,
@@ -136,7 +136,7 @@ async fn owner(
         instance,
     };
     let claim = loop {
-        match files.take_over(AREA, present).await {
+        match files.take_over(AREA, current).await {
             Err(OwnedError::NotApplied(_) | OwnedError::MaybeApplied(_)) => {}
             outcome => break outcome?,
         }
@@ -323,14 +323,14 @@ fn both(bounds: Bounds) -> [Bounds; 2] {
 }
 
 #[test]
-fn the_code_loses_nothing_with_two_owners() {
+fn code_loses_no_write_with_two_owners() {
     let most = search_code(bounds(2, 1, 0)).unwrap_or_else(|lost| panic!("lost by {lost:?}"));
     // Both writes are acknowledged when the owners run in sequence.
     assert_eq!(most, 2);
 }
 
 #[test]
-fn the_code_loses_nothing_with_reused_tickets() {
+fn code_loses_no_write_with_reused_tickets() {
     let [_, reusing] = both(bounds(2, 2, 0));
     assert_eq!(search_code(reusing), Ok(4));
 }
@@ -348,7 +348,7 @@ fn the_code_without_the_second_sweep_loses_a_write() {
 }
 
 #[test]
-fn the_code_does_the_steps_of_the_model() {
+fn code_takes_the_same_steps_as_the_model() {
     let mut acknowledged = BTreeSet::new();
     for seed in 0..500 {
         let mut rng = fastrand::Rng::with_seed(seed);
@@ -391,7 +391,7 @@ fn three_owners_with_two_writes_lose_nothing() {
 }
 
 #[test]
-fn renames_executed_late_lose_nothing() {
+fn delayed_renames_lose_no_write() {
     model_loses_nothing(bounds(2, 2, 2));
     model_loses_nothing(bounds(3, 1, 1));
 }

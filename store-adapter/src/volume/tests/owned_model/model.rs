@@ -38,7 +38,7 @@ pub(super) enum Choice {
 
 /// An owner's next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum At {
+pub(super) enum Phase {
     Claim,
     Ticket,
     List,
@@ -46,14 +46,14 @@ pub(super) enum At {
     Sweep {
         again: bool,
     },
-    GiveWay,
+    AbandonTakeover,
     RenameCurrent,
     /// That rename had no source, and the listing shows a higher claim.
-    Outbid,
+    Superseded,
     ListAgain,
     /// Lists a third time, because the second sweep removed a ticket.
-    LookAgain,
-    OldClaims,
+    ListAfterSweep,
+    RemoveOldClaims,
     Open,
     WriteTicket,
     /// Opens the ticket that the last write left.
@@ -61,7 +61,7 @@ pub(super) enum At {
     /// That ticket was swept.
     DropSpare,
     Check,
-    RefuseStale,
+    DiscardFenced,
     RenameTarget,
     /// The rename had no source, so check ownership again.
     CheckAgain,
@@ -74,7 +74,7 @@ pub(super) enum At {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Owner {
-    at: At,
+    at: Phase,
     /// Number of tickets created so far; the last one is in use.
     serials: usize,
     /// Bit sets of the entries of the last listing that are yet to be removed.
@@ -108,9 +108,9 @@ impl Model {
     pub(super) fn new(bounds: &Bounds) -> Self {
         let owner = |index| Owner {
             at: if index < bounds.owners {
-                At::Claim
+                Phase::Claim
             } else {
-                At::Done
+                Phase::Done
             },
             serials: 0,
             claims_seen: 0,
@@ -138,11 +138,11 @@ impl Model {
     pub(super) fn choices(&self) -> Vec<Choice> {
         let mut choices = Vec::new();
         for (index, owner) in self.owners.iter().enumerate() {
-            if owner.at == At::Done {
+            if owner.at == Phase::Done {
                 continue;
             }
             choices.push(Choice::Go(index));
-            let renames = matches!(owner.at, At::RenameCurrent | At::RenameTarget);
+            let renames = matches!(owner.at, Phase::RenameCurrent | Phase::RenameTarget);
             if renames && self.late_left > 0 {
                 choices.push(Choice::Late(index));
             }
@@ -162,30 +162,31 @@ impl Model {
         let owner = &self.owners[index];
         let own_ticket = || ticket_name(self.ticket(index));
         let step = match owner.at {
-            At::Done => return None,
-            At::Claim => (StepOp::CreateNew, format!("own-1.{}", index + 1)),
-            At::Ticket | At::WriteTicket => (
+            Phase::Done => return None,
+            Phase::Claim => (StepOp::CreateNew, format!("own-1.{}", index + 1)),
+            Phase::Ticket | Phase::WriteTicket => (
                 StepOp::CreateNew,
                 ticket_name(index * SERIALS + owner.serials),
             ),
-            At::List | At::Outbid | At::ListAgain | At::LookAgain => {
+            Phase::List | Phase::Superseded | Phase::ListAgain | Phase::ListAfterSweep => {
                 (StepOp::List, "txn-slot-0".to_owned())
             }
-            At::Sweep { .. } => {
+            Phase::Sweep { .. } => {
                 let first = owner.tickets_seen.trailing_zeros() as usize;
                 (StepOp::Remove, ticket_name(first))
             }
-            At::OldClaims => {
+            Phase::RemoveOldClaims => {
                 let first = owner.claims_seen.trailing_zeros() + 1;
                 (StepOp::Remove, format!("own-1.{first}"))
             }
-            At::GiveWay | At::RefuseStale | At::DropSpare | At::Undo { .. } => {
-                (StepOp::Remove, own_ticket())
-            }
-            At::Recycle => (StepOp::CreateNew, own_ticket()),
-            At::RenameCurrent | At::RenameTarget => (StepOp::Rename, own_ticket()),
-            At::Open => (StepOp::Open, "slot-0.json".to_owned()),
-            At::Check | At::CheckAgain => (StepOp::Read, "current.json".to_owned()),
+            Phase::AbandonTakeover
+            | Phase::DiscardFenced
+            | Phase::DropSpare
+            | Phase::Undo { .. } => (StepOp::Remove, own_ticket()),
+            Phase::Recycle => (StepOp::CreateNew, own_ticket()),
+            Phase::RenameCurrent | Phase::RenameTarget => (StepOp::Rename, own_ticket()),
+            Phase::Open => (StepOp::Open, "slot-0.json".to_owned()),
+            Phase::Check | Phase::CheckAgain => (StepOp::Read, "current.json".to_owned()),
         };
         Some(step)
     }
@@ -213,11 +214,11 @@ impl Model {
         match choice {
             Choice::Go(index) => self.go(bounds, index),
             Choice::Late(index) => {
-                let over_target = self.owners[index].at == At::RenameTarget;
+                let over_target = self.owners[index].at == Phase::RenameTarget;
                 let free = usize::from(self.waiting[0].is_some());
                 self.waiting[free] = Some((self.ticket(index), over_target));
                 self.late_left -= 1;
-                self.owners[index].at = At::Undo {
+                self.owners[index].at = Phase::Undo {
                     taking: !over_target,
                 };
             }
@@ -233,16 +234,16 @@ impl Model {
     fn go(&mut self, bounds: &Bounds, index: usize) {
         let mut owner = self.owners[index];
         owner.at = match owner.at {
-            At::Claim
-            | At::Ticket
-            | At::List
-            | At::Sweep { .. }
-            | At::GiveWay
-            | At::RenameCurrent
-            | At::ListAgain
-            | At::LookAgain
-            | At::OldClaims => self.take_over(bounds, index, &mut owner),
-            At::Outbid => At::Done,
+            Phase::Claim
+            | Phase::Ticket
+            | Phase::List
+            | Phase::Sweep { .. }
+            | Phase::AbandonTakeover
+            | Phase::RenameCurrent
+            | Phase::ListAgain
+            | Phase::ListAfterSweep
+            | Phase::RemoveOldClaims => self.take_over(bounds, index, &mut owner),
+            Phase::Superseded => Phase::Done,
             _ => self.read_or_write(bounds, index, &mut owner),
         };
         self.owners[index] = owner;
@@ -255,90 +256,90 @@ impl Model {
         self.content[ticket] = content;
     }
 
-    fn take_over(&mut self, bounds: &Bounds, index: usize, owner: &mut Owner) -> At {
+    fn take_over(&mut self, bounds: &Bounds, index: usize, owner: &mut Owner) -> Phase {
         match owner.at {
-            At::Ticket => {
+            Phase::Ticket => {
                 self.make_ticket(index, owner, 0);
-                At::List
+                Phase::List
             }
-            at @ (At::List | At::ListAgain) => {
+            at @ (Phase::List | Phase::ListAgain) => {
                 let own = self.ticket(index);
                 let lower = (1_u32 << ((index + 1) * SERIALS)) - 1;
                 owner.tickets_seen = self.tickets & lower & !(1 << own);
                 owner.claims_seen = self.claims & ((1 << index) - 1);
                 let higher = self.claims >> (index + 1) != 0;
-                if higher && at == At::List {
-                    At::GiveWay
+                if higher && at == Phase::List {
+                    Phase::AbandonTakeover
                 } else {
-                    after_sweep(owner, at == At::ListAgain)
+                    after_sweep(owner, at == Phase::ListAgain)
                 }
             }
-            At::Sweep { again } => {
+            Phase::Sweep { again } => {
                 self.remove_ticket(owner.tickets_seen.trailing_zeros() as usize);
                 owner.tickets_seen &= owner.tickets_seen - 1;
                 match after_sweep(owner, again) {
-                    At::Sweep { again } => At::Sweep { again },
-                    _ if again => At::LookAgain,
+                    Phase::Sweep { again } => Phase::Sweep { again },
+                    _ if again => Phase::ListAfterSweep,
                     then => then,
                 }
             }
-            At::LookAgain => {
+            Phase::ListAfterSweep => {
                 owner.claims_seen = self.claims & ((1 << index) - 1);
                 after_claims(owner)
             }
-            At::GiveWay => {
+            Phase::AbandonTakeover => {
                 self.remove_ticket(self.ticket(index));
-                At::Done
+                Phase::Done
             }
-            At::RenameCurrent => match self.rename(self.ticket(index), false) {
-                false => At::Outbid,
-                true if bounds.second_sweep => At::ListAgain,
+            Phase::RenameCurrent => match self.rename(self.ticket(index), false) {
+                false => Phase::Superseded,
+                true if bounds.second_sweep => Phase::ListAgain,
                 true => after_claims(owner),
             },
-            At::OldClaims => {
+            Phase::RemoveOldClaims => {
                 let first = owner.claims_seen & owner.claims_seen.wrapping_neg();
                 self.claims &= !first;
                 owner.claims_seen &= !first;
                 after_claims(owner)
             }
-            // `At::Claim`.
+            // `Phase::Claim`.
             _ => {
                 self.claims |= 1 << index;
-                At::Ticket
+                Phase::Ticket
             }
         }
     }
 
-    fn read_or_write(&mut self, bounds: &Bounds, index: usize, owner: &mut Owner) -> At {
+    fn read_or_write(&mut self, bounds: &Bounds, index: usize, owner: &mut Owner) -> Phase {
         let next_write = |owner: &Owner| match owner.writes_left {
-            0 => At::Done,
-            _ => At::WriteTicket,
+            0 => Phase::Done,
+            _ => Phase::WriteTicket,
         };
         let write = || bit(index, bounds.writes - owner.writes_left);
         match owner.at {
-            At::Open => {
+            Phase::Open => {
                 owner.known = self.target;
                 next_write(owner)
             }
-            At::WriteTicket => {
+            Phase::WriteTicket => {
                 owner.known |= write();
                 self.make_ticket(index, owner, owner.known);
-                At::Check
+                Phase::Check
             }
-            At::Recycle if self.tickets & (1 << self.ticket(index)) != 0 => {
+            Phase::Recycle if self.tickets & (1 << self.ticket(index)) != 0 => {
                 owner.known |= bit(index, bounds.writes - owner.writes_left);
                 self.content[self.ticket(index)] = owner.known;
-                At::Check
+                Phase::Check
             }
-            At::Recycle => At::DropSpare,
-            At::DropSpare => At::WriteTicket,
-            At::Check if self.current == Some(index) => At::RenameTarget,
-            At::Check => At::RefuseStale,
-            At::RefuseStale => {
+            Phase::Recycle => Phase::DropSpare,
+            Phase::DropSpare => Phase::WriteTicket,
+            Phase::Check if self.current == Some(index) => Phase::RenameTarget,
+            Phase::Check => Phase::DiscardFenced,
+            Phase::DiscardFenced => {
                 self.remove_ticket(self.ticket(index));
-                At::Done
+                Phase::Done
             }
-            At::RenameTarget if self.rename(self.ticket(index), true) => {
+            Phase::RenameTarget if self.rename(self.ticket(index), true) => {
                 self.acknowledged |= write();
                 owner.writes_left -= 1;
                 if !bounds.reuses {
@@ -347,37 +348,37 @@ impl Model {
                 // The ticket's name now holds the replaced content, which is never read.
                 self.tickets |= 1 << self.ticket(index);
                 match next_write(owner) {
-                    At::Done => At::Done,
-                    _ => At::Recycle,
+                    Phase::Done => Phase::Done,
+                    _ => Phase::Recycle,
                 }
             }
-            At::RenameTarget => At::CheckAgain,
-            At::CheckAgain if self.current == Some(index) => At::Undo { taking: false },
-            At::Undo { taking } => {
+            Phase::RenameTarget => Phase::CheckAgain,
+            Phase::CheckAgain if self.current == Some(index) => Phase::Undo { taking: false },
+            Phase::Undo { taking } => {
                 self.remove_ticket(self.ticket(index));
                 owner.writes_left -= u8::from(!taking);
-                if taking { At::Claim } else { At::Open }
+                if taking { Phase::Claim } else { Phase::Open }
             }
             // The area has another owner.
-            At::CheckAgain if bounds.reuses => At::RefuseStale,
-            _ => At::Done,
+            Phase::CheckAgain if bounds.reuses => Phase::DiscardFenced,
+            _ => Phase::Done,
         }
     }
 }
 
-fn after_sweep(owner: &Owner, again: bool) -> At {
+fn after_sweep(owner: &Owner, again: bool) -> Phase {
     match (owner.tickets_seen, again) {
         (0, true) => after_claims(owner),
-        (0, false) => At::RenameCurrent,
-        _ => At::Sweep { again },
+        (0, false) => Phase::RenameCurrent,
+        _ => Phase::Sweep { again },
     }
 }
 
-fn after_claims(owner: &Owner) -> At {
+fn after_claims(owner: &Owner) -> Phase {
     if owner.claims_seen == 0 {
-        At::Open
+        Phase::Open
     } else {
-        At::OldClaims
+        Phase::RemoveOldClaims
     }
 }
 
@@ -389,18 +390,18 @@ pub(super) fn ticket_name(ticket: usize) -> String {
 
 /// Statistics of a search.
 #[derive(Debug, Default)]
-pub(super) struct Searched {
+pub(super) struct SearchStats {
     pub(super) states: usize,
     /// The most writes that were acknowledged in one schedule.
     pub(super) most_acknowledged: u32,
 }
 
 /// Searches every schedule. Fails with the first state in which an acknowledged write is lost.
-pub(super) fn search(bounds: &Bounds) -> Result<Searched, Box<Model>> {
+pub(super) fn search(bounds: &Bounds) -> Result<SearchStats, Box<Model>> {
     let first = Model::new(bounds);
     let mut visited = HashSet::from([first]);
     let mut open = vec![first];
-    let mut searched = Searched::default();
+    let mut searched = SearchStats::default();
     while let Some(model) = open.pop() {
         let acknowledged = model.acknowledged.count_ones();
         searched.most_acknowledged = searched.most_acknowledged.max(acknowledged);

@@ -2,11 +2,11 @@ use bytes::BytesMut;
 use store_adapter::ids::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
 use super::*;
-use crate::commands::produce::batch::{Pending, Producer};
+use crate::commands::produce::batch::{BatchBuilder, Producer};
 
 /// A batch of `count` records at `base`, in a transaction of `producer` if there is one.
 fn data(base: i64, count: u64, producer: Option<i64>) -> Bytes {
-    let mut pending = Pending::default();
+    let mut pending = BatchBuilder::default();
     for number in 0..count {
         pending.push(number, 7, (None, Some(b"v")), &[]);
     }
@@ -15,7 +15,7 @@ fn data(base: i64, count: u64, producer: Option<i64>) -> Bytes {
         epoch: ProducerEpoch(0),
         is_transactional: producer.is_some(),
     };
-    let batch = pending.batch(producer, Sequence(0));
+    let batch = pending.build(producer, Sequence(0));
     batch.stamp(base, LeaderEpoch(0)).to_bytes()
 }
 
@@ -53,29 +53,29 @@ fn mixed() -> Bytes {
     ])
 }
 
-fn look(shows_all: bool) -> Look {
-    Look {
+fn read_options(shows_all: bool) -> ReadOptions {
+    ReadOptions {
         position: 1,
         stop: i64::MAX,
-        stable: 10,
+        last_stable_offset: 10,
         aborted: vec![(2, 4)],
         shows_all,
     }
 }
 
-fn seen(bytes: Bytes, look: &Look) -> (Vec<(i64, Fate)>, Result<i64, String>) {
-    let mut seen = Vec::new();
-    let next = read(bytes, look, |one| {
-        seen.push((one.offset, one.fate));
+fn read_all(bytes: Bytes, options: &ReadOptions) -> (Vec<(i64, TxnStatus)>, Result<i64, String>) {
+    let mut records = Vec::new();
+    let next = read(bytes, options, |one| {
+        records.push((one.offset, one.txn_status));
         ControlFlow::Continue(())
     });
-    (seen, next)
+    (records, next)
 }
 
 #[test]
-fn aborted_records_and_markers_are_seen_only_by_who_asks() {
-    use Fate::{Aborted, Committed, None, Pending};
-    let (shown, next) = seen(mixed(), &look(false));
+fn aborted_records_and_markers_are_hidden_by_default() {
+    use TxnStatus::{Aborted, Committed, None, Pending};
+    let (shown, next) = read_all(mixed(), &read_options(false));
     let expected = [
         (1, None),
         (2, None),
@@ -85,7 +85,7 @@ fn aborted_records_and_markers_are_seen_only_by_who_asks() {
         (11, None),
     ];
     assert_eq!((shown.as_slice(), next), (&expected[..], Ok(12)));
-    let (shown, next) = seen(mixed(), &look(true));
+    let (shown, next) = read_all(mixed(), &read_options(true));
     let all = [
         (1, None),
         (2, None),
@@ -103,14 +103,14 @@ fn aborted_records_and_markers_are_seen_only_by_who_asks() {
 }
 
 #[test]
-fn reading_stops_in_the_middle_of_a_batch_and_goes_on_there() {
-    let mut look = look(false);
-    (look.position, look.stop) = (0, 2);
-    let (shown, next) = seen(mixed(), &look);
+fn read_stops_and_resumes_inside_a_batch() {
+    let mut options = read_options(false);
+    (options.position, options.stop) = (0, 2);
+    let (shown, next) = read_all(mixed(), &options);
     assert_eq!((shown.len(), next), (2, Ok(2)));
     let mut count = 0;
-    look.stop = i64::MAX;
-    let next = read(mixed(), &look, |_| {
+    options.stop = i64::MAX;
+    let next = read(mixed(), &options, |_| {
         count += 1;
         if count == 2 {
             ControlFlow::Break(())
@@ -119,27 +119,31 @@ fn reading_stops_in_the_middle_of_a_batch_and_goes_on_there() {
         }
     });
     assert_eq!((count, next), (2, Ok(2)));
-    look.position = 9;
-    let (shown, next) = seen(mixed(), &look);
+    options.position = 9;
+    let (shown, next) = read_all(mixed(), &options);
     // Batches before the position are not shown.
     assert_eq!((shown[0].0, next), (10, Ok(12)));
 }
 
 #[test]
-fn a_batch_that_is_cut_off_is_left_and_a_damaged_one_refused() {
+fn truncated_batch_is_skipped_and_corrupt_batch_is_rejected() {
     let whole = mixed();
-    let (shown, next) = seen(whole.slice(..whole.len() - 1), &look(false));
+    let (shown, next) = read_all(whole.slice(..whole.len() - 1), &read_options(false));
     assert_eq!((shown.last().map(|one| one.0), next), (Some(10), Ok(11)));
-    let mut damaged = whole.to_vec();
-    let len = damaged.len();
-    damaged[len - 1] ^= 1;
-    let (_, next) = seen(Bytes::from(damaged), &look(false));
+    let mut corrupt = whole.to_vec();
+    let len = corrupt.len();
+    corrupt[len - 1] ^= 1;
+    let (_, next) = read_all(Bytes::from(corrupt), &read_options(false));
     assert_eq!(next, Err("offset 11: CRC mismatch".to_owned()));
     let mut old = whole.to_vec();
     old[16] = 1;
-    let (_, next) = seen(Bytes::from(old), &look(false));
+    let (_, next) = read_all(Bytes::from(old), &read_options(false));
     assert!(next.unwrap_err().contains("message format v1"));
     let mut short = whole.to_vec();
     short[8..12].copy_from_slice(&(-1_i32).to_be_bytes());
-    assert!(seen(Bytes::from(short), &look(false)).1.is_err());
+    assert!(
+        read_all(Bytes::from(short), &read_options(false))
+            .1
+            .is_err()
+    );
 }

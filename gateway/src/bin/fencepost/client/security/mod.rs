@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_styles_give_the_same_credentials() {
+    fn java_and_librdkafka_files_give_same_credentials() {
         let java = "security.protocol : SASL_PLAINTEXT\r\nsasl.mechanism=PLAIN\r\n\
             sasl.jaas.config=a.PlainLoginModule required \\\r\n  \
             password = 'p\\\\\\\\w\"=;' \\\r\n \

@@ -10,7 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Properties;
 use crate::client::connection::Connection;
-use crate::output::{check, check_said};
+use crate::output::{check, check_with_message};
 
 /// Kafka allows 4,096 to 16,384 iterations. The upper bound here only limits the time spent.
 const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=1_000_000;
@@ -111,7 +111,7 @@ impl Sasl {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
         let response = connection.call(&request, version).await?;
         let user = || format!("user {}", self.username);
-        check_said(response.error_code, response.error_message.as_ref(), user)?;
+        check_with_message(response.error_code, response.error_message.as_ref(), user)?;
         Ok(String::from_utf8_lossy(&response.auth_bytes).into_owned())
     }
 }
@@ -123,9 +123,9 @@ fn prove(
     (first, nonce): (&str, &str),
     challenge: &str,
 ) -> Result<(String, String)> {
-    let both = attribute(challenge, "r=")?;
+    let combined_nonce = attribute(challenge, "r=")?;
     ensure!(
-        both.starts_with(nonce),
+        combined_nonce.starts_with(nonce),
         "the server changed the SCRAM nonce"
     );
     let salt = STANDARD
@@ -138,7 +138,7 @@ fn prove(
         "{iterations} SCRAM iterations are not allowed"
     );
     let [key, server_key] = scram.keys(&scram.salted(password, &salt, iterations));
-    let last = format!("c=biws,r={both}");
+    let last = format!("c=biws,r={combined_nonce}");
     let signed = format!("{first},{challenge},{last}");
     let proof = scram.mask(&key, &scram.hash(&key), &signed);
     let server = scram.sign(&server_key, &signed);

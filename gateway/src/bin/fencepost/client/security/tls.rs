@@ -45,7 +45,7 @@ const APPLIED: [&str; 8] = [
     "ssl.truststore.type",
 ];
 /// Keys that only a broker uses, or that choose between equivalent parts of Java or OpenSSL.
-const HARMLESS: [&str; 9] = [
+const IGNORED: [&str; 9] = [
     "ssl.ca.certificate.stores",
     "ssl.client.auth",
     "ssl.keymanager.algorithm",
@@ -62,7 +62,7 @@ pub(in crate::client) struct Tls(Arc<ClientConfig>);
 
 impl Tls {
     pub(super) fn new(properties: &Properties) -> Result<Self, String> {
-        let known = [&KEYSTORE[..], &TRUSTSTORE, &[&APPLIED, &HARMLESS]].concat();
+        let known = [&KEYSTORE[..], &TRUSTSTORE, &[&APPLIED, &IGNORED]].concat();
         let known = known.concat();
         properties.reject_unsupported("ssl.", |key| known.contains(&key))?;
         let config = config(properties).map_err(|error| format!("{error:#}"))?;

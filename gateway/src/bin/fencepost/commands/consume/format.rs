@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use serde_json::{Map, Value};
 
-use crate::client::batches::Seen;
-use crate::output::bytes::{hex, put, unescape};
+use crate::client::batches::FetchedRecord;
+use crate::output::bytes::{hex, insert_bytes, unescape};
 
 /// Tokens of a format, and what they print.
 pub(super) const TOKENS: &str = "%s value, %S value length, %R value length as 4 bytes, %k key, \
@@ -30,7 +30,7 @@ enum Part {
     ProducerId,
     ProducerEpoch,
     Sequence,
-    Fate,
+    TxnStatus,
 }
 
 /// A way to print records.
@@ -82,7 +82,7 @@ impl FromStr for Parts {
                 Some('P') => Part::ProducerId,
                 Some('E') => Part::ProducerEpoch,
                 Some('q') => Part::Sequence,
-                Some('x') => Part::Fate,
+                Some('x') => Part::TxnStatus,
                 Some('%') => Part::Text(b"%".to_vec()),
                 other => {
                     let what = other.map_or_else(String::new, String::from);
@@ -106,8 +106,8 @@ impl Parts {
     /// Prints the value, then `end`. If `key` is set, the key and that delimiter come first.
     pub(super) fn plain(key: Option<&[u8]>, end: &[u8]) -> Self {
         let mut parts = Vec::new();
-        if let Some(between) = key {
-            parts.extend([Part::Key, Part::Text(between.to_vec())]);
+        if let Some(delimiter) = key {
+            parts.extend([Part::Key, Part::Text(delimiter.to_vec())]);
         }
         parts.extend([Part::Value, Part::Text(end.to_vec())]);
         Self(parts)
@@ -116,7 +116,7 @@ impl Parts {
 
 /// Where a record was read.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct At<'a> {
+pub(super) struct RecordSource<'a> {
     pub(super) topic: &'a str,
     pub(super) partition: i32,
     pub(super) leader: i32,
@@ -129,7 +129,7 @@ pub(super) struct Printer {
     /// What is printed for a null key or value.
     pub(super) null: &'static [u8],
     /// Whether JSON output includes the transaction status.
-    pub(super) with_fate: bool,
+    pub(super) with_txn_status: bool,
 }
 
 impl Printer {
@@ -137,17 +137,17 @@ impl Printer {
     pub(super) fn print(
         &self,
         out: &mut impl Write,
-        at: At<'_>,
-        seen: &Seen<'_>,
+        source: RecordSource<'_>,
+        fetched: &FetchedRecord<'_>,
     ) -> io::Result<()> {
         match &self.layout {
             Layout::Json => {
-                serde_json::to_writer(&mut *out, &self.json(at, seen))?;
+                serde_json::to_writer(&mut *out, &self.json(source, fetched))?;
                 out.write_all(b"\n")
             }
             Layout::Parts(Parts(parts)) => {
                 for part in parts {
-                    self.part(out, part, at, seen)?;
+                    self.part(out, part, source, fetched)?;
                 }
                 Ok(())
             }
@@ -158,12 +158,12 @@ impl Printer {
         &self,
         out: &mut impl Write,
         part: &Part,
-        at: At<'_>,
-        seen: &Seen<'_>,
+        source: RecordSource<'_>,
+        fetched: &FetchedRecord<'_>,
     ) -> io::Result<()> {
-        let record = &seen.record;
+        let record = &fetched.record;
         // A marker's key and value are binary control data, so print its type instead.
-        let (key, value) = match seen.marker {
+        let (key, value) = match fetched.marker {
             Some(commits) => (None, Some(marker(commits).as_bytes())),
             None => (record.key, record.value),
         };
@@ -175,42 +175,42 @@ impl Printer {
             Part::Key => out.write_all(key.unwrap_or(self.null)),
             Part::KeyLen => write!(out, "{}", length(key)),
             Part::Timestamp => write!(out, "{}", record.timestamp),
-            Part::Headers => headers(out, seen),
-            Part::Topic => out.write_all(at.topic.as_bytes()),
-            Part::Partition => write!(out, "{}", at.partition),
-            Part::Offset => write!(out, "{}", seen.offset),
-            Part::ProducerId => write!(out, "{}", seen.producer_id),
-            Part::ProducerEpoch => write!(out, "{}", seen.producer_epoch),
-            Part::Sequence => write!(out, "{}", seen.sequence),
-            Part::Fate => out.write_all(seen.fate.word().as_bytes()),
+            Part::Headers => headers(out, fetched),
+            Part::Topic => out.write_all(source.topic.as_bytes()),
+            Part::Partition => write!(out, "{}", source.partition),
+            Part::Offset => write!(out, "{}", fetched.offset),
+            Part::ProducerId => write!(out, "{}", fetched.producer_id),
+            Part::ProducerEpoch => write!(out, "{}", fetched.producer_epoch),
+            Part::Sequence => write!(out, "{}", fetched.sequence),
+            Part::TxnStatus => out.write_all(fetched.txn_status.as_str().as_bytes()),
         }
     }
 
     /// Builds the envelope of `kcat -J`. Bytes that are not text are hex-encoded.
-    fn json(&self, at: At<'_>, seen: &Seen<'_>) -> Value {
-        let record = &seen.record;
+    fn json(&self, source: RecordSource<'_>, fetched: &FetchedRecord<'_>) -> Value {
+        let record = &fetched.record;
         let mut shown = Map::new();
         let mut set = |name: &str, value: Value| {
             shown.insert(name.to_owned(), value);
         };
-        set("topic", at.topic.into());
-        set("partition", at.partition.into());
-        set("offset", seen.offset.into());
-        let kind = if seen.is_append_time {
+        set("topic", source.topic.into());
+        set("partition", source.partition.into());
+        set("offset", fetched.offset.into());
+        let kind = if fetched.is_append_time {
             "logappend"
         } else {
             "create"
         };
         set("tstype", kind.into());
         set("ts", record.timestamp.into());
-        set("broker", at.leader.into());
-        if self.with_fate {
-            set("producerId", seen.producer_id.into());
-            set("producerEpoch", seen.producer_epoch.into());
-            set("sequence", seen.sequence.into());
-            set("transaction", seen.fate.word().into());
+        set("broker", source.leader.into());
+        if self.with_txn_status {
+            set("producerId", fetched.producer_id.into());
+            set("producerEpoch", fetched.producer_epoch.into());
+            set("sequence", fetched.sequence.into());
+            set("transaction", fetched.txn_status.as_str().into());
         }
-        if let Some(commits) = seen.marker {
+        if let Some(commits) = fetched.marker {
             set("marker", marker(commits).into());
             return Value::Object(shown);
         }
@@ -222,8 +222,8 @@ impl Printer {
         if !headers.is_empty() {
             set("headers", headers.into());
         }
-        put(&mut shown, "key", record.key);
-        put(&mut shown, "payload", record.value);
+        insert_bytes(&mut shown, "key", record.key);
+        insert_bytes(&mut shown, "payload", record.value);
         Value::Object(shown)
     }
 }
@@ -243,8 +243,8 @@ fn text_or_hex(bytes: &[u8]) -> Value {
     }
 }
 
-fn headers(out: &mut impl Write, seen: &Seen<'_>) -> io::Result<()> {
-    for (index, (key, value)) in seen.record.headers().enumerate() {
+fn headers(out: &mut impl Write, fetched: &FetchedRecord<'_>) -> io::Result<()> {
+    for (index, (key, value)) in fetched.record.headers().enumerate() {
         if index > 0 {
             out.write_all(b",")?;
         }
@@ -260,15 +260,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn formats_that_print_nothing_or_something_unknown_are_refused() {
-        for (wrong, says) in [
+    fn invalid_format_strings_are_rejected() {
+        for (invalid, message) in [
             ("table", "at least one record field"),
             ("%s %z", "unknown token %z;"),
             ("%s%", "unknown token %;"),
             ("%s\\q", "unknown escape \\q;"),
         ] {
-            let error = wrong.parse::<Layout>().unwrap_err();
-            assert!(error.contains(says), "{wrong}: {error}");
+            let error = invalid.parse::<Layout>().unwrap_err();
+            assert!(error.contains(message), "{invalid}: {error}");
         }
         assert_eq!("json".parse::<Layout>(), Ok(Layout::Json));
         let parts = "%%%s\\n".parse::<Layout>().unwrap();

@@ -5,21 +5,21 @@
 
 mod fetch;
 mod format;
-mod places;
+mod ranges;
 
 use std::io::{self, Write};
 
 use clap::Args;
 
-use crate::client::ends::Isolation;
-use crate::client::topics::{Cluster, Place};
+use crate::client::list_offsets::Isolation;
+use crate::client::topics::{Cluster, PartitionId};
 use crate::client::{Client, Connect};
 use crate::output::Failure;
 use crate::output::bytes::Delimiter;
 use crate::signals::Signals;
-use fetch::{Ended, Reader};
+use fetch::{Reader, StopReason};
 use format::{Layout, Parts, Printer};
-use places::{Bound, Span};
+use ranges::{Bound, Span};
 
 /// How a record of a transaction is printed with `--txn`.
 const TXN_FORMAT: &str = "%t-%p@%o producer %P epoch %E sequence %q %x: %s\\n";
@@ -82,21 +82,21 @@ impl Consume {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         let mut signals = Signals::new()
-            .map_err(|error| Failure::Refused(format!("failed to handle signals: {error}")))?;
+            .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
         let span = Span::new(&self.offsets, self.exit)?;
         let printer = self.printer()?;
         let mut client = Client::new(&self.connect);
-        let mut out = io::BufWriter::with_capacity(OUT_LEN, io::stdout().lock());
+        let mut out = io::BufWriter::with_capacity(OUTPUT_BUFFER_LEN, io::stdout().lock());
         let ended = tokio::select! {
             biased;
-            _ = signals.next() => Ok(Ended::Done),
+            _ = signals.next() => Ok(StopReason::Done),
             ended = self.read(&mut client, span, &printer, &mut out) => ended,
         };
         let flushed = out.flush();
         match ended? {
-            Ended::Done => written(flushed).map(|()| String::new()),
+            StopReason::Done => check_write(flushed).map(|()| String::new()),
             // The reader closed the pipe, as `head` does.
-            Ended::OutputClosed => Ok(String::new()),
+            StopReason::OutputClosed => Ok(String::new()),
         }
     }
 
@@ -106,35 +106,36 @@ impl Consume {
         span: Span,
         printer: &Printer,
         out: &mut impl Write,
-    ) -> Result<Ended, Failure> {
-        let all = self.isolation.unwrap_or(if self.txn {
+    ) -> Result<StopReason, Failure> {
+        let isolation = self.isolation.unwrap_or(if self.txn {
             Isolation::ReadUncommitted
         } else {
             Isolation::ReadCommitted
         });
-        let places = self.places(client).await?;
-        let ranges = places::ranges(client, &self.topic, &places, span, all).await?;
-        let mut reader = Reader::new(&self.topic, &ranges, all, self.txn, self.count);
+        let selected = self.selected_partitions(client).await?;
+        let ranges = ranges::resolve(client, &self.topic, &selected, span, isolation).await?;
+        let mut reader = Reader::new(&self.topic, &ranges, isolation, self.txn, self.count);
         let is_endless = span.until.is_none() && self.count.is_none();
-        let never_gives_up = is_endless && self.connect.timeout().is_none();
-        reader.run(client, printer, out, never_gives_up).await
+        let retry_forever = is_endless && self.connect.timeout().is_none();
+        reader.run(client, printer, out, retry_forever).await
     }
 
     /// The partitions that are read.
-    async fn places(&self, client: &mut Client) -> Result<Vec<Place>, Failure> {
-        let cluster = Cluster::ask(client, Some(std::slice::from_ref(&self.topic))).await?;
-        let all = cluster.of(&self.topic).map(|(place, _)| place.clone());
-        let mut places: Vec<Place> = all.collect();
+    async fn selected_partitions(&self, client: &mut Client) -> Result<Vec<PartitionId>, Failure> {
+        let cluster =
+            Cluster::load_checked(client, Some(std::slice::from_ref(&self.topic))).await?;
+        let all = cluster.partitions_of(&self.topic).map(|(tp, _)| tp.clone());
+        let mut selected: Vec<PartitionId> = all.collect();
         if !self.partitions.is_empty() {
             for partition in &self.partitions {
-                let place = (self.topic.clone(), *partition);
-                if !cluster.partitions.contains_key(&place) {
-                    cluster.leader(&place)?;
+                let tp = (self.topic.clone(), *partition);
+                if !cluster.partitions.contains_key(&tp) {
+                    cluster.leader(&tp)?;
                 }
             }
-            places.retain(|(_, partition)| self.partitions.contains(partition));
+            selected.retain(|(_, partition)| self.partitions.contains(partition));
         }
-        Ok(places)
+        Ok(selected)
     }
 
     fn printer(&self) -> Result<Printer, Failure> {
@@ -153,20 +154,20 @@ impl Consume {
         Ok(Printer {
             layout,
             null: if self.null { b"NULL" } else { b"" },
-            with_fate: self.txn,
+            with_txn_status: self.txn,
         })
     }
 }
 
 /// Size of the output buffer, in bytes.
-const OUT_LEN: usize = 64 << 10;
+const OUTPUT_BUFFER_LEN: usize = 64 << 10;
 
 /// Converts a write error to a failure. A broken pipe is not a failure.
-fn written(outcome: io::Result<()>) -> Result<(), Failure> {
+fn check_write(outcome: io::Result<()>) -> Result<(), Failure> {
     match outcome {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             let why = format!("failed to write to standard output: {error}");
-            Err(Failure::Refused(why))
+            Err(Failure::Rejected(why))
         }
         _ => Ok(()),
     }

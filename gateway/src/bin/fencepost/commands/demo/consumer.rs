@@ -16,11 +16,11 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Encodable;
 
-use crate::client::batches::{self, Look};
-use crate::client::ends::Isolation;
+use crate::client::batches::{self, ReadOptions};
+use crate::client::list_offsets::Isolation;
 use crate::client::remote::{self, OFFSET_OUT_OF_RANGE, Remote};
-use crate::client::topics::{Place, text};
-use crate::client::{Connect, Key};
+use crate::client::topics::{PartitionId, str_bytes};
+use crate::client::{Connect, CoordinatorKey};
 use crate::output::{Failure, check};
 
 /// The last versions that need no second JoinGroup for a member id, and that name topics.
@@ -32,15 +32,15 @@ pub(super) struct Consumer {
     group: &'static str,
     topic: &'static str,
     joined: JoinGroupResponse,
-    pub(super) positions: BTreeMap<Place, i64>,
+    pub(super) positions: BTreeMap<PartitionId, i64>,
 }
 
 /// A message of the consumer protocol, in version 0.
-fn embedded(message: &impl Encodable) -> Result<Bytes, Failure> {
+fn encode_versioned(message: &impl Encodable) -> Result<Bytes, Failure> {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
     let encoded = message.encode(&mut bytes, 0).map(|()| bytes.freeze());
-    encoded.map_err(|error| Failure::Refused(error.to_string()))
+    encoded.map_err(|error| Failure::Rejected(error.to_string()))
 }
 
 impl Consumer {
@@ -50,18 +50,19 @@ impl Consumer {
         topic: &'static str,
     ) -> Result<Self, Failure> {
         let mut remote = Remote::open(connect).await?;
-        let places = remote.cluster.places([&topic.to_owned()]);
-        let subscription = ConsumerProtocolSubscription::default().with_topics(vec![text(topic)]);
+        let partitions = remote.cluster.partition_ids([&topic.to_owned()]);
+        let subscription =
+            ConsumerProtocolSubscription::default().with_topics(vec![str_bytes(topic)]);
         let protocol = JoinGroupRequestProtocol::default()
-            .with_name(text("range"))
-            .with_metadata(embedded(&subscription)?);
+            .with_name(str_bytes("range"))
+            .with_metadata(encode_versioned(&subscription)?);
         let join = JoinGroupRequest::default()
-            .with_group_id(GroupId(text(group)))
+            .with_group_id(GroupId(str_bytes(group)))
             .with_session_timeout_ms(1_800_000)
             .with_rebalance_timeout_ms(10_000)
-            .with_protocol_type(text("consumer"))
+            .with_protocol_type(str_bytes("consumer"))
             .with_protocols(vec![protocol]);
-        let (client, key) = (&mut remote.client, Key::Group(group));
+        let (client, key) = (&mut remote.client, CoordinatorKey::Group(group));
         let (build, code) = (|_| join.clone(), |it: &JoinGroupResponse| it.error_code);
         let joined = client
             .call_coordinator_upto(key, JOIN_VERSION, build, code)
@@ -70,18 +71,18 @@ impl Consumer {
             format!("failed to join group {group}")
         })?;
         let all = TopicPartition::default()
-            .with_topic(TopicName(text(topic)))
-            .with_partitions(places.iter().map(|place| place.1).collect());
+            .with_topic(TopicName(str_bytes(topic)))
+            .with_partitions(partitions.iter().map(|tp| tp.1).collect());
         let all = ConsumerProtocolAssignment::default().with_assigned_partitions(vec![all]);
         let own = SyncGroupRequestAssignment::default()
             .with_member_id(joined.member_id.clone())
-            .with_assignment(embedded(&all)?);
+            .with_assignment(encode_versioned(&all)?);
         let sync = SyncGroupRequest::default()
-            .with_group_id(GroupId(text(group)))
+            .with_group_id(GroupId(str_bytes(group)))
             .with_generation_id(joined.generation_id)
             .with_member_id(joined.member_id.clone())
-            .with_protocol_type(Some(text("consumer")))
-            .with_protocol_name(Some(text("range")))
+            .with_protocol_type(Some(str_bytes("consumer")))
+            .with_protocol_name(Some(str_bytes("range")))
             .with_assignments(vec![own]);
         let synced = client.call(None, |_| sync.clone()).await?;
         check(synced.error_code, || {
@@ -92,7 +93,7 @@ impl Consumer {
             group,
             topic,
             joined,
-            positions: places.into_iter().map(|place| (place, 0)).collect(),
+            positions: partitions.into_iter().map(|tp| (tp, 0)).collect(),
         })
     }
 
@@ -103,25 +104,25 @@ impl Consumer {
             .remote
             .fetch(&self.positions, Isolation::ReadCommitted)
             .await;
-        for (place, fetched) in remote::all(fetched)? {
-            let (data, position) = (fetched.data, self.positions[&place]);
-            let look = Look {
+        for (tp, fetched) in remote::all(fetched)? {
+            let (data, position) = (fetched.data, self.positions[&tp]);
+            let options = ReadOptions {
                 position,
                 stop: i64::MAX,
-                stable: data.last_stable_offset,
+                last_stable_offset: data.last_stable_offset,
                 aborted: batches::aborted(&data),
                 shows_all: false,
             };
             let next = if data.error_code == OFFSET_OUT_OF_RANGE {
-                remote::all(self.remote.bounds([&place]).await)?[&place].start
+                remote::all(self.remote.bounds([&tp]).await)?[&tp].start
             } else {
-                let read = batches::read(data.records.unwrap_or_default(), &look, |_| {
+                let read = batches::read(data.records.unwrap_or_default(), &options, |_| {
                     count += 1;
                     ControlFlow::Continue(())
                 });
-                read.map_err(Failure::Refused)?
+                read.map_err(Failure::Rejected)?
             };
-            self.positions.insert(place, next);
+            self.positions.insert(tp, next);
         }
         self.commit().await.map(|()| count)
     }
@@ -134,10 +135,10 @@ impl Consumer {
                 .with_committed_offset(*offset)
         });
         let topic = OffsetCommitRequestTopic::default()
-            .with_name(TopicName(text(self.topic)))
+            .with_name(TopicName(str_bytes(self.topic)))
             .with_partitions(partitions.collect());
         let request = OffsetCommitRequest::default()
-            .with_group_id(GroupId(text(self.group)))
+            .with_group_id(GroupId(str_bytes(self.group)))
             .with_generation_id_or_member_epoch(self.joined.generation_id)
             .with_member_id(self.joined.member_id.clone())
             .with_topics(vec![topic]);

@@ -24,13 +24,13 @@ pub(crate) struct Demo {
 }
 
 /// Prints a line. Ignores write errors, so the demo continues if stdout is closed.
-fn say(text: &str) {
+fn print_line(text: &str) {
     writeln!(io::stdout(), "{text}").unwrap_or_default();
 }
 
 impl Demo {
     pub(crate) fn run(self) -> Result<String, Failure> {
-        let failed = |why| Failure::Refused(format!("failed to start the async runtime: {why}"));
+        let failed = |why| Failure::Rejected(format!("failed to start the async runtime: {why}"));
         let runtime = tokio::runtime::Runtime::new().map_err(failed)?;
         let outcome = runtime.block_on(self.serve().boxed_local());
         // The broker's own threads may still use its timers. The process ends in a moment.
@@ -40,7 +40,7 @@ impl Demo {
 
     async fn serve(self) -> Result<(), Failure> {
         let mut signals = Signals::new()
-            .map_err(|error| Failure::Refused(format!("failed to handle signals: {error}")))?;
+            .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
         let mut builder = Gateway::builder().ephemeral();
         for (key, value) in [
             ("num.partitions", Some("3")),
@@ -57,11 +57,11 @@ impl Demo {
         }
         let gateway = builder.start().await.map_err(|error| match error {
             gateway::StartError::Config(error) => Failure::Usage(error.to_string()),
-            error => Failure::Refused(error.to_string()),
+            error => Failure::Rejected(error.to_string()),
         })?;
         let (kafka, admin) = (&gateway.addresses().kafka, &gateway.addresses().admin);
         let shop = shop::Shop::open(kafka).await?;
-        say(&format!(
+        print_line(&format!(
             "Console: http://{admin}/\nKafka:   {kafka}\n\n\
              A producer has crashed in a transaction, and the consumer group \"ledger\" is stuck \
              behind it.\nOpen the console, find the transaction and abort it.\n\

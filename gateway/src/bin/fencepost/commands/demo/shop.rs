@@ -14,10 +14,10 @@ use kafka_protocol::messages::{
 use twox_hash::XxHash64;
 
 use super::consumer::Consumer;
-use super::say;
-use crate::client::topics::{Cluster, text};
+use super::print_line;
+use crate::client::topics::{Cluster, str_bytes};
 use crate::client::{Client, Connect};
-use crate::commands::produce::batch::Pending;
+use crate::commands::produce::batch::BatchBuilder;
 use crate::commands::produce::sender::Sender;
 use crate::commands::produce::session::Session;
 use crate::output::{Failure, check};
@@ -26,14 +26,14 @@ const STUCK_TIMEOUT_MS: i32 = 3_600_000;
 const TIMEOUT_MS: i32 = 60_000;
 const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// The last version that does not add the group to the transaction by itself.
-const STAGE_VERSION: i16 = 4;
+const TXN_OFFSET_COMMIT_VERSION: i16 = 4;
 
 struct Producer {
     client: Client,
     sender: Sender,
     id: &'static str,
     topic: &'static str,
-    draws: u64,
+    seed: u64,
 }
 
 impl Producer {
@@ -42,10 +42,10 @@ impl Producer {
         (id, topic): (&'static str, &'static str),
         timeout_ms: i32,
     ) -> Result<Self, Failure> {
-        let cluster = Cluster::look(&mut client, Some(&[topic.to_owned()]), true).await?;
+        let cluster = Cluster::load(&mut client, Some(&[topic.to_owned()]), true).await?;
         let session = Session::begin(&mut client, topic, Some((id, timeout_ms))).await?;
         Ok(Self {
-            draws: session.producer.id.0.unsigned_abs() << 8,
+            seed: session.producer.id.0.unsigned_abs() << 8,
             sender: Sender::new(topic, session, cluster),
             client,
             id,
@@ -54,18 +54,18 @@ impl Producer {
     }
 
     /// A pseudo-random number below `bound`.
-    fn draw(&mut self, bound: u64) -> u64 {
-        self.draws += 1;
-        XxHash64::oneshot(self.draws, self.id.as_bytes()) % bound
+    fn random(&mut self, bound: u64) -> u64 {
+        self.seed += 1;
+        XxHash64::oneshot(self.seed, self.id.as_bytes()) % bound
     }
 
     /// Writes a few records to each partition, with a pause of up to `pause_ms` after each.
     async fn write(&mut self, partitions: &[i32], pause_ms: u64) -> Result<(), Failure> {
         for partition in partitions {
-            let mut batch = Pending::default();
-            for _ in 0..=self.draw(3) {
-                let (order, cents) = (10_000 + self.draw(90_000), 100 + self.draw(20_000));
-                let key = format!("customer-{}", self.draw(500));
+            let mut batch = BatchBuilder::default();
+            for _ in 0..=self.random(3) {
+                let (order, cents) = (10_000 + self.random(90_000), 100 + self.random(20_000));
+                let key = format!("customer-{}", self.random(500));
                 let value = format!(r#"{{"order":{order},"cents":{cents}}}"#);
                 let record = (Some(key.as_bytes()), Some(value.as_bytes()));
                 batch.push(0, self.client.now_ms(), record, &[]);
@@ -73,15 +73,18 @@ impl Producer {
             let batches = BTreeMap::from([(*partition, batch)]);
             let sent = self.sender.send(&mut self.client, batches).await;
             sent.map_err(|unacked| unacked.why)?;
-            let pause = Duration::from_millis(self.draw(pause_ms));
-            self.client.pause(pause).await;
+            let pause = Duration::from_millis(self.random(pause_ms));
+            self.client.sleep(pause).await;
         }
         Ok(())
     }
 
     /// Adds an offset of `orders` for the group `billing` to the transaction.
-    async fn stage(&mut self, partition: i32, offset: i64) -> Result<(), Failure> {
-        let (id, group) = (TransactionalId(text(self.id)), GroupId(text("billing")));
+    async fn send_offset(&mut self, partition: i32, offset: i64) -> Result<(), Failure> {
+        let (id, group) = (
+            TransactionalId(str_bytes(self.id)),
+            GroupId(str_bytes("billing")),
+        );
         let producer = self.sender.session.producer;
         let add = AddOffsetsToTxnRequest::default()
             .with_transactional_id(id.clone())
@@ -94,7 +97,7 @@ impl Producer {
             .with_partition_index(partition)
             .with_committed_offset(offset);
         let topic = TxnOffsetCommitRequestTopic::default()
-            .with_name(TopicName(text("orders")))
+            .with_name(TopicName(str_bytes("orders")))
             .with_partitions(vec![offset]);
         let stage = TxnOffsetCommitRequest::default()
             .with_transactional_id(id)
@@ -104,7 +107,7 @@ impl Producer {
             .with_topics(vec![topic]);
         let staged = self
             .client
-            .call_upto(None, STAGE_VERSION, |_| stage.clone())
+            .call_upto(None, TXN_OFFSET_COMMIT_VERSION, |_| stage.clone())
             .await?;
         let mut codes = staged.topics.iter().flat_map(|it| &it.partitions);
         codes.try_for_each(|it| check(it.error_code, || "failed to stage offsets".to_owned()))
@@ -113,17 +116,17 @@ impl Producer {
     /// One transaction. About every eighth is aborted.
     async fn transact(&mut self, pause_ms: u64) -> Result<(), Failure> {
         let partitions = [&[0, 1, 2][..], &[0, 1], &[1, 2], &[2, 0]];
-        let choice = usize::try_from(self.draw(4)).unwrap_or(0);
+        let choice = usize::try_from(self.random(4)).unwrap_or(0);
         self.write(partitions[choice], pause_ms).await?;
-        let commit = self.draw(8) > 0;
+        let commit = self.random(8) > 0;
         self.sender.end(&mut self.client, commit).await
     }
 
     async fn run(mut self) -> Result<(), Failure> {
         loop {
             let outcome = self.transact(300).await;
-            let pause = Duration::from_millis(self.draw(500));
-            self.client.pause(pause).await;
+            let pause = Duration::from_millis(self.random(500));
+            self.client.sleep(pause).await;
             if outcome.is_err() {
                 // It was aborted in the console, and restarts like a real application.
                 self = Self::start(self.client, (self.id, self.topic), TIMEOUT_MS).await?;
@@ -160,7 +163,7 @@ impl Shop {
         let mut crashed = Producer::start(Client::new(&connect), names, STUCK_TIMEOUT_MS).await?;
         for offset in [10, 20] {
             crashed.write(&[0, 1], 1).await?;
-            crashed.stage(0, offset).await?;
+            crashed.send_offset(0, offset).await?;
             if offset == 10 {
                 crashed.sender.end(&mut crashed.client, true).await?;
             }
@@ -184,11 +187,11 @@ impl Shop {
                 self.shipping.poll().await?;
                 let count = self.ledger.poll().await?;
                 if stuck_at.take_if(|at| *at != first(&self.ledger)).is_some() {
-                    say(&format!(
+                    print_line(&format!(
                         "\nThe group \"ledger\" continues: it has read {count} records."
                     ));
                 }
-                self.clock.pause(POLL_PAUSE).await;
+                self.clock.sleep(POLL_PAUSE).await;
             }
         };
         let produce = try_join_all(self.producers.into_iter().map(Producer::run));

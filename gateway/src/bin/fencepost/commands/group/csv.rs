@@ -101,16 +101,16 @@ fn is_formula(text: &str) -> bool {
 
 /// Any text as a field. An apostrophe keeps a spreadsheet from evaluating it.
 pub(super) fn text_field(text: &str) -> String {
-    let guard = if is_formula(text) { "'" } else { "" };
+    let prefix = if is_formula(text) { "'" } else { "" };
     if text.contains(|c: char| c.is_whitespace() || matches!(c, ',' | ';' | '"')) {
-        format!("\"{guard}{}\"", text.replace('"', "\"\""))
+        format!("\"{prefix}{}\"", text.replace('"', "\"\""))
     } else {
-        format!("{guard}{text}")
+        format!("{prefix}{text}")
     }
 }
 
 /// The text of a field that [`text_field`] wrote, without its apostrophe.
-pub(super) fn unguarded(field: &str) -> &str {
+pub(super) fn unescape_formula(field: &str) -> &str {
     field
         .strip_prefix('\'')
         .filter(|text| is_formula(text))

@@ -12,16 +12,16 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use super::scope::{self, Topics};
-use super::{Chosen, partly, text};
+use super::{GroupArgs, partial_result, str_bytes};
 use crate::client::topics::Cluster;
-use crate::client::{Client, Key};
+use crate::client::{Client, CoordinatorKey};
 use crate::output::{Failure, Format, Row, check, render};
 
 /// Arguments of `fencepost group delete`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Delete {
     #[command(flatten)]
-    groups: Chosen,
+    groups: GroupArgs,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -59,32 +59,32 @@ impl Delete {
                 error,
             });
             failed = failed.or(outcome.err());
-            if failed.as_ref().is_some_and(Failure::is_of_the_connection) {
+            if failed.as_ref().is_some_and(Failure::is_connection_error) {
                 break;
             }
         }
-        partly(render(&rows, format)?, failed)
+        partial_result(render(&rows, format)?, failed)
     }
 }
 
 async fn delete(client: &mut Client, group: &str) -> Result<(), Failure> {
-    let code = |answer: &DeleteGroupsResponse| {
-        let result = answer.results.first();
+    let code = |response: &DeleteGroupsResponse| {
+        let result = response.results.first();
         result.map_or(0, |result| result.error_code)
     };
-    let answer = client
+    let response = client
         .call_coordinator(
-            Key::Group(group),
-            |_| DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(group))]),
+            CoordinatorKey::Group(group),
+            |_| DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(group))]),
             code,
         )
         .await?;
-    if answer.results.is_empty() {
-        return Err(Failure::Refused(format!(
+    if response.results.is_empty() {
+        return Err(Failure::Rejected(format!(
             "the response omits group {group}"
         )));
     }
-    check(code(&answer), || format!("group {group}"))
+    check(code(&response), || format!("group {group}"))
 }
 
 /// Arguments of `fencepost group delete-offsets`.
@@ -127,23 +127,25 @@ impl DeleteOffsets {
         }
         let wanted = self.topics.wanted()?;
         let topics = scope::topics(&wanted);
-        let present = Cluster::ask(client, Some(&topics)).await?.partitions;
+        let present = Cluster::load_checked(client, Some(&topics))
+            .await?
+            .partitions;
         let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
         for (topic, partition) in scope::expand(&wanted, &present) {
             partitions.entry(topic).or_default().push(partition);
         }
         let request = request(&self.group, &partitions);
-        let answer = client
+        let response = client
             .call_coordinator(
-                Key::Group(&self.group),
+                CoordinatorKey::Group(&self.group),
                 |_| request.clone(),
-                |answer| answer.error_code,
+                |response| response.error_code,
             )
             .await?;
-        check(answer.error_code, || format!("group {}", self.group))?;
+        check(response.error_code, || format!("group {}", self.group))?;
         let mut failed = None;
         let mut rows = Vec::new();
-        for topic in &answer.topics {
+        for topic in &response.topics {
             for partition in &topic.partitions {
                 let (name, number) = (topic.name.to_string(), partition.partition_index);
                 let outcome = check(partition.error_code, || format!("{name}-{number}"));
@@ -158,7 +160,7 @@ impl DeleteOffsets {
             }
         }
         rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        partly(render(&rows, format)?, failed)
+        partial_result(render(&rows, format)?, failed)
     }
 }
 
@@ -167,10 +169,10 @@ fn request(group: &str, partitions: &BTreeMap<String, Vec<i32>>) -> OffsetDelete
         let one =
             |number: &i32| OffsetDeleteRequestPartition::default().with_partition_index(*number);
         OffsetDeleteRequestTopic::default()
-            .with_name(TopicName(text(topic)))
+            .with_name(TopicName(str_bytes(topic)))
             .with_partitions(partitions.iter().map(one).collect())
     });
     OffsetDeleteRequest::default()
-        .with_group_id(GroupId(text(group)))
+        .with_group_id(GroupId(str_bytes(group)))
         .with_topics(topics.collect())
 }

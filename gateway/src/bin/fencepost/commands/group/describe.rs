@@ -8,12 +8,12 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use kafka_protocol::protocol::Decodable;
 use serde::Serialize;
 
-use super::{Chosen, partly, scope};
-use crate::client::ends::{LATEST, at};
+use super::{GroupArgs, partial_result, scope};
 use crate::client::groups;
+use crate::client::list_offsets::{LATEST, offsets_at};
 use crate::client::topics::Cluster;
-use crate::client::topics::Place;
-use crate::client::{Client, Key};
+use crate::client::topics::PartitionId;
+use crate::client::{Client, CoordinatorKey};
 use crate::output::{Failure, Format, Row, help, render};
 
 /// Arguments of `fencepost group describe`.
@@ -21,7 +21,7 @@ use crate::output::{Failure, Format, Row, help, render};
 #[allow(clippy::struct_excessive_bools, reason = "flags")]
 pub(super) struct Describe {
     #[command(flatten)]
-    groups: Chosen,
+    groups: GroupArgs,
     /// Show committed offsets and lag (the default)
     #[arg(long, conflicts_with_all = ["members", "state"])]
     offsets: bool,
@@ -38,8 +38,8 @@ pub(super) struct Describe {
 
 /// The rows collected for the selected view.
 #[derive(Debug, Default)]
-struct Found {
-    offsets: Vec<Progress>,
+struct Rows {
+    offsets: Vec<OffsetRow>,
     members: Vec<Member>,
     states: Vec<Summary>,
 }
@@ -53,53 +53,58 @@ impl Describe {
         } else if self.verbose {
             help::<Verbose>()
         } else {
-            help::<Progress>()
+            help::<OffsetRow>()
         }
     }
 
     pub(super) async fn run(&self, client: &mut Client, format: Format) -> Result<String, Failure> {
-        let mut found = Found::default();
+        let mut collected = Rows::default();
         let mut failed = None;
         for group in self.groups.names(client).await? {
             let described = groups::describe(client, &group).await?;
             if described.group_state.as_str() != "Dead" {
-                self.look(client, &group, &described, &mut found).await?;
+                self.collect_rows(client, &group, &described, &mut collected)
+                    .await?;
             } else if !self.groups.all_groups {
                 // With `--all-groups`, a group deleted since the listing is not an error.
-                let gone = Failure::Refused(format!("group {group} does not exist"));
+                let gone = Failure::Rejected(format!("group {group} does not exist"));
                 failed = failed.or(Some(gone));
             }
         }
         let output = if self.members {
-            render(&found.members, format)?
+            render(&collected.members, format)?
         } else if self.state {
-            render(&found.states, format)?
+            render(&collected.states, format)?
         } else if self.verbose {
-            let rows: Vec<Verbose> = found.offsets.into_iter().map(Verbose).collect();
+            let rows: Vec<Verbose> = collected.offsets.into_iter().map(Verbose).collect();
             render(&rows, format)?
         } else {
-            render(&found.offsets, format)?
+            render(&collected.offsets, format)?
         };
         match failed {
             Some(failure) if self.groups.groups.len() == 1 => Err(failure),
-            failed => partly(output, failed),
+            failed => partial_result(output, failed),
         }
     }
 
-    async fn look(
+    async fn collect_rows(
         &self,
         client: &mut Client,
         group: &str,
         described: &DescribedGroup,
-        found: &mut Found,
+        collected: &mut Rows,
     ) -> Result<(), Failure> {
         if self.members {
             let members = described.members.iter();
-            found.members.extend(members.map(|m| member(group, m)));
+            collected.members.extend(members.map(|m| member(group, m)));
         } else if self.state {
-            found.states.push(state(client, group, described).await?);
+            collected
+                .states
+                .push(state(client, group, described).await?);
         } else {
-            found.offsets.extend(lags(client, group, described).await?);
+            collected
+                .offsets
+                .extend(lags(client, group, described).await?);
         }
         Ok(())
     }
@@ -108,7 +113,7 @@ impl Describe {
 /// A partition of a group, in the columns of `kafka-consumer-groups --describe`.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Progress {
+struct OffsetRow {
     group: String,
     topic: String,
     partition: i32,
@@ -121,7 +126,7 @@ struct Progress {
     client_id: Option<String>,
 }
 
-impl Row for Progress {
+impl Row for OffsetRow {
     const HEADINGS: &'static [&'static str] = &[
         "GROUP",
         "TOPIC",
@@ -151,10 +156,10 @@ impl Row for Progress {
     }
 }
 
-/// A [`Progress`] row that also shows the leader epoch.
+/// A [`OffsetRow`] row that also shows the leader epoch.
 #[derive(Debug, Default, Serialize)]
 #[serde(transparent)]
-struct Verbose(Progress);
+struct Verbose(OffsetRow);
 
 impl Row for Verbose {
     const HEADINGS: &'static [&'static str] = &[
@@ -183,26 +188,29 @@ async fn lags(
     client: &mut Client,
     group: &str,
     described: &DescribedGroup,
-) -> Result<Vec<Progress>, Failure> {
+) -> Result<Vec<OffsetRow>, Failure> {
     let committed = groups::committed(client, group, false).await?;
-    let mut owners: BTreeMap<Place, &DescribedGroupMember> = BTreeMap::new();
+    let mut owners: BTreeMap<PartitionId, &DescribedGroupMember> = BTreeMap::new();
     for member in &described.members {
-        owners.extend(assigned(member).into_iter().map(|place| (place, member)));
+        owners.extend(assigned(member).into_iter().map(|tp| (tp, member)));
     }
-    let mut places: Vec<Place> = committed.keys().chain(owners.keys()).cloned().collect();
-    places.sort();
-    places.dedup();
-    let topics = scope::topics(&places);
+    let mut topic_partitions: Vec<PartitionId> =
+        committed.keys().chain(owners.keys()).cloned().collect();
+    topic_partitions.sort();
+    topic_partitions.dedup();
+    let topics = scope::topics(&topic_partitions);
     // The end offset is unknown for a leaderless partition or a deleted topic.
-    let leaders = Cluster::look(client, Some(&topics), false).await?.leaders();
-    let led = places.iter().filter(|place| leaders.contains_key(*place));
-    let ends = at(client, &leaders, led, LATEST).await?;
-    let rows = places.into_iter().map(|place| {
-        let stored = committed.get(&place);
+    let leaders = Cluster::load(client, Some(&topics), false).await?.leaders();
+    let with_leader = topic_partitions
+        .iter()
+        .filter(|tp| leaders.contains_key(*tp));
+    let ends = offsets_at(client, &leaders, with_leader, LATEST).await?;
+    let rows = topic_partitions.into_iter().map(|tp| {
+        let stored = committed.get(&tp);
         let current = stored.map(|stored| stored.offset);
-        let end = ends.get(&place).copied().flatten();
-        let owner = owners.get(&place);
-        Progress {
+        let end = ends.get(&tp).copied().flatten();
+        let owner = owners.get(&tp);
+        OffsetRow {
             group: group.to_owned(),
             leader_epoch: stored.and_then(|stored| stored.leader_epoch),
             current_offset: current,
@@ -212,15 +220,15 @@ async fn lags(
             consumer_id: owner.map(|member| member.member_id.to_string()),
             host: owner.map(|member| member.client_host.to_string()),
             client_id: owner.map(|member| member.client_id.to_string()),
-            topic: place.0,
-            partition: place.1,
+            topic: tp.0,
+            partition: tp.1,
         }
     });
     Ok(rows.collect())
 }
 
 /// Decodes a member's assigned partitions, if it uses the consumer protocol.
-fn assigned(member: &DescribedGroupMember) -> Vec<Place> {
+fn assigned(member: &DescribedGroupMember) -> Vec<PartitionId> {
     let mut bytes = member.member_assignment.clone();
     let Some((version, _)) = bytes.split_first_chunk::<2>() else {
         return Vec::new();
@@ -291,9 +299,9 @@ impl Row for Member {
 
 fn member(group: &str, member: &DescribedGroupMember) -> Member {
     let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-    let places = assigned(member);
-    let partitions = places.len();
-    for (topic, partition) in places {
+    let topic_partitions = assigned(member);
+    let partitions = topic_partitions.len();
+    for (topic, partition) in topic_partitions {
         assignment.entry(topic).or_default().push(partition);
     }
     for partitions in assignment.values_mut() {
@@ -347,7 +355,7 @@ async fn state(
 ) -> Result<Summary, Failure> {
     Ok(Summary {
         group: group.to_owned(),
-        coordinator: client.coordinator(Key::Group(group)).await?.1,
+        coordinator: client.coordinator(CoordinatorKey::Group(group)).await?.1,
         assignment_strategy: described.protocol_data.to_string(),
         state: described.group_state.to_string(),
         members: described.members.len(),

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 
-use crate::client::groups::{Listed, list};
-use crate::client::topics::text;
+use crate::client::groups::{GroupListing, list};
+use crate::client::topics::str_bytes;
 use crate::client::{Client, Connect};
 use crate::output::{Failure, Format, Row, help, render};
 use delete::{Delete, DeleteOffsets};
@@ -90,16 +90,16 @@ impl Group {
 impl Verb {
     fn help(&self) -> Result<String, Failure> {
         match self {
-            Self::List(_) => help::<Listed>(),
+            Self::List(_) => help::<GroupListing>(),
             Self::Describe(describe) => describe.help(),
             Self::Delete(_) => help::<delete::Deleted>(),
             Self::DeleteOffsets(_) => help::<delete::DeletedOffset>(),
-            Self::ResetOffsets(_) => help::<reset::Moved>(),
+            Self::ResetOffsets(_) => help::<reset::ResetRow>(),
         }
     }
 }
 
-impl Row for Listed {
+impl Row for GroupListing {
     const HEADINGS: &'static [&'static str] = &["GROUP", "STATE", "TYPE", "PROTOCOL-TYPE"];
     fn cells(&self) -> Vec<String> {
         [&self.group, &self.state, &self.kind, &self.protocol_type]
@@ -109,9 +109,9 @@ impl Row for Listed {
 }
 
 impl List {
-    async fn run(&self, client: &mut Client) -> Result<Vec<Listed>, Failure> {
+    async fn run(&self, client: &mut Client) -> Result<Vec<GroupListing>, Failure> {
         let words = |given: &[String], words: &[&str]| {
-            let given = given.iter().map(|word| known(word, words));
+            let given = given.iter().map(|word| parse_choice(word, words));
             given.collect::<Result<Vec<String>, Failure>>()
         };
         let states = words(&self.state, STATES)?;
@@ -123,7 +123,7 @@ impl List {
 
 /// Groups that a verb is about.
 #[derive(Debug, Clone, Args)]
-struct Chosen {
+struct GroupArgs {
     /// Group IDs
     #[arg(
         value_name = "GROUP",
@@ -136,15 +136,21 @@ struct Chosen {
     all_groups: bool,
 }
 
-impl Chosen {
+impl GroupArgs {
     /// Returns the group IDs without duplicates. `--all-groups` skips groups whose protocol type is
     /// neither `consumer` nor empty, because other kinds of client manage those.
     async fn names(&self, client: &mut Client) -> Result<Vec<String>, Failure> {
         let mut names = self.groups.clone();
         if self.all_groups {
             let listed = list(client, &[], &[]).await?;
-            let of_consumers = |row: &Listed| matches!(&*row.protocol_type, "consumer" | "");
-            names.extend(listed.into_iter().filter(of_consumers).map(|row| row.group));
+            let is_consumer_group =
+                |row: &GroupListing| matches!(&*row.protocol_type, "consumer" | "");
+            names.extend(
+                listed
+                    .into_iter()
+                    .filter(is_consumer_group)
+                    .map(|row| row.group),
+            );
             names.sort();
         }
         let mut seen = BTreeSet::new();
@@ -154,15 +160,15 @@ impl Chosen {
 }
 
 /// Returns the result of a subcommand that produced `output` and may have partly failed.
-fn partly(output: String, failed: Option<Failure>) -> Result<String, Failure> {
+fn partial_result(output: String, failed: Option<Failure>) -> Result<String, Failure> {
     match failed {
         None => Ok(output),
-        Some(why) => Err(why.after(output)),
+        Some(why) => Err(why.with_output(output)),
     }
 }
 
 /// Finds `text` in `words`, ignoring case. Rejects an unknown filter, which would match nothing.
-fn known(text: &str, words: &[&str]) -> Result<String, Failure> {
+fn parse_choice(text: &str, words: &[&str]) -> Result<String, Failure> {
     let found = words.iter().find(|word| word.eq_ignore_ascii_case(text));
     let found = found.map(|word| (*word).to_owned());
     let words = words.join(", ");
@@ -182,9 +188,9 @@ mod tests {
 
     use super::*;
 
-    fn body<T: Encodable>(answer: &T, version: i16) -> Bytes {
+    fn body<T: Encodable>(response: &T, version: i16) -> Bytes {
         let mut bytes = BytesMut::new();
-        answer.encode(&mut bytes, version).unwrap();
+        response.encode(&mut bytes, version).unwrap();
         bytes.freeze()
     }
 
@@ -197,7 +203,7 @@ mod tests {
         while let Ok(length) = stream.read_u32().await {
             let mut request = vec![0; usize::try_from(length).unwrap()];
             stream.read_exact(&mut request).await.unwrap();
-            let answer = match i16::from_be_bytes([request[0], request[1]]) {
+            let response = match i16::from_be_bytes([request[0], request[1]]) {
                 18 => {
                     let api = |key, version| {
                         let api = ApiVersion::default().with_api_key(key);
@@ -208,28 +214,28 @@ mod tests {
                 }
                 3 => {
                     let own = MetadataResponseBroker::default();
-                    let own = own.with_host(text(&address.ip().to_string()));
+                    let own = own.with_host(str_bytes(&address.ip().to_string()));
                     let own = own.with_port(i32::from(address.port()));
                     body(&MetadataResponse::default().with_brokers(vec![own]), 1)
                 }
                 _ => {
                     let code = codes.next().copied().unwrap_or_default();
-                    let group = ListedGroup::default().with_group_id(text("g").into());
+                    let group = ListedGroup::default().with_group_id(str_bytes("g").into());
                     let groups = if code == 0 { vec![group] } else { Vec::new() };
-                    let answer = ListGroupsResponse::default().with_groups(groups);
-                    body(&answer.with_error_code(code), 0)
+                    let response = ListGroupsResponse::default().with_groups(groups);
+                    body(&response.with_error_code(code), 0)
                 }
             };
             let mut frame = BytesMut::new();
-            frame.put_u32(u32::try_from(answer.len() + 4).unwrap());
+            frame.put_u32(u32::try_from(response.len() + 4).unwrap());
             frame.put_slice(&request[4..8]);
-            frame.put_slice(&answer);
+            frame.put_slice(&response);
             stream.write_all(&frame).await.unwrap();
         }
     }
 
     /// Lists groups against a mock broker that responds with `codes`.
-    async fn listed(codes: &[i16]) -> Result<Vec<Listed>, Failure> {
+    async fn list_from_mock(codes: &[i16]) -> Result<Vec<GroupListing>, Failure> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let mut client = Client::new(&Connect::to(&address, None, 30_000));
@@ -240,20 +246,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_waits_for_a_broker_that_loads_its_groups() {
-        let listed = listed(&[14, 15, 14]).await.unwrap();
+    async fn list_retries_while_coordinator_is_loading() {
+        let listed = list_from_mock(&[14, 15, 14]).await.unwrap();
         let names: Vec<&str> = listed.iter().map(|row| &*row.group).collect();
         assert_eq!(names, ["g"]);
         // A non-retriable error is returned immediately.
-        let refused = self::listed(&[30]).await.unwrap_err();
-        assert!(refused.to_string().contains("30"), "{refused}");
+        let failure = list_from_mock(&[30]).await.unwrap_err();
+        assert!(failure.to_string().contains("30"), "{failure}");
     }
 
     #[test]
-    fn words_are_kafkas_in_any_case() {
-        assert_eq!(known("stable", STATES), Ok("Stable".to_owned()));
-        assert_eq!(known("CLASSIC", TYPES), Ok("classic".to_owned()));
-        let refused = known("Stabel", STATES).unwrap_err();
-        assert!(matches!(refused, Failure::Usage(_)), "{refused:?}");
+    fn state_and_type_filters_ignore_case() {
+        assert_eq!(parse_choice("stable", STATES), Ok("Stable".to_owned()));
+        assert_eq!(parse_choice("CLASSIC", TYPES), Ok("classic".to_owned()));
+        let failure = parse_choice("Stabel", STATES).unwrap_err();
+        assert!(matches!(failure, Failure::Usage(_)), "{failure:?}");
     }
 }

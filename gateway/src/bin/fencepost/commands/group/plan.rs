@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 
 use super::csv::{self, Row};
-use crate::client::topics::Place;
+use crate::client::topics::PartitionId;
 
 /// New offsets, by the group that their row names.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Plan {
-    groups: BTreeMap<Option<String>, BTreeMap<Place, i64>>,
+    groups: BTreeMap<Option<String>, BTreeMap<PartitionId, i64>>,
 }
 
 /// The column index of each field.
@@ -24,7 +24,7 @@ struct Columns {
 
 impl Columns {
     /// Parses a header row. Returns `None` if the row is not a header.
-    fn named(header: &Row) -> Option<Self> {
+    fn from_header(header: &Row) -> Option<Self> {
         let find = |name| {
             header
                 .fields
@@ -39,7 +39,7 @@ impl Columns {
         })
     }
 
-    fn counted(row: &Row) -> Option<Self> {
+    fn from_field_count(row: &Row) -> Option<Self> {
         let topic = row.fields.len().checked_sub(3).filter(|at| *at <= 1)?;
         Some(Self {
             group: topic.checked_sub(1),
@@ -49,18 +49,18 @@ impl Columns {
         })
     }
 
-    fn read(self, row: &Row) -> Option<(Option<String>, Place, i64)> {
+    fn read(self, row: &Row) -> Option<(Option<String>, PartitionId, i64)> {
         let field = |at: usize| row.fields.get(at).filter(|field| !field.is_empty());
         let group = match self.group {
-            Some(at) => Some(csv::unguarded(field(at)?).to_owned()),
+            Some(at) => Some(csv::unescape_formula(field(at)?).to_owned()),
             None => None,
         };
         let partition = field(self.partition)?
             .parse()
             .ok()
             .filter(|number| *number >= 0)?;
-        let place = (field(self.topic)?.clone(), partition);
-        Some((group, place, field(self.offset)?.parse().ok()?))
+        let tp = (field(self.topic)?.clone(), partition);
+        Some((group, tp, field(self.offset)?.parse().ok()?))
     }
 }
 
@@ -75,13 +75,13 @@ impl Plan {
         let Some(first) = rows.first() else {
             return Ok(plan);
         };
-        let header = Columns::named(first);
+        let header = Columns::from_header(first);
         for row in rows.iter().skip(usize::from(header.is_some())) {
             let (line, len, expected) = (row.line, row.fields.len(), first.fields.len());
             let read = header
-                .or_else(|| Columns::counted(row))
+                .or_else(|| Columns::from_field_count(row))
                 .and_then(|at| at.read(row));
-            let (group, place, offset) = read.ok_or_else(|| {
+            let (group, tp, offset) = read.ok_or_else(|| {
                 let row = row.fields.join(",");
                 format!("line {line}: expected [GROUP,]TOPIC,PARTITION,OFFSET, found {row:?}")
             })?;
@@ -91,7 +91,7 @@ impl Plan {
                     "line {first} has {expected} fields, but line {line} has {len}"
                 ));
             }
-            let other = plan.groups.entry(group).or_default().insert(place, offset);
+            let other = plan.groups.entry(group).or_default().insert(tp, offset);
             if let Some(other) = other.filter(|other| *other != offset) {
                 return Err(format!(
                     "line {line}: an earlier row already sets this partition to offset {other}"
@@ -102,7 +102,7 @@ impl Plan {
     }
 
     /// Whether its rows name no group.
-    pub(super) fn is_of_one_group(&self) -> bool {
+    pub(super) fn is_single_group(&self) -> bool {
         self.groups.contains_key(&None)
     }
 
@@ -112,7 +112,7 @@ impl Plan {
     }
 
     /// Returns the new offsets for a group.
-    pub(super) fn of(&self, name: &str) -> BTreeMap<Place, i64> {
+    pub(super) fn offsets_for(&self, name: &str) -> BTreeMap<PartitionId, i64> {
         let named = || self.groups.get(&Some(name.to_owned()));
         self.groups
             .get(&None)
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_is_read_as_spreadsheets_save_it() {
+    fn plan_accepts_spreadsheet_csv_dialects() {
         let expected = [(("a".to_owned(), 0), 5), (("b".to_owned(), 1), 6)].into();
         for text in [
             "a,0,5\n\n b , 1 , 6 \n",
@@ -146,12 +146,16 @@ mod tests {
             "Offset;Topic;Partition;Note\n5;a;0;x, y\n6;b;1\n",
             "g,a,0,5\nh,a,0,7\ng,b,1,6\ng,a,0,5\n",
         ] {
-            assert_eq!(Plan::parse(text).unwrap().of("g"), expected, "{text:?}");
+            assert_eq!(
+                Plan::parse(text).unwrap().offsets_for("g"),
+                expected,
+                "{text:?}"
+            );
         }
     }
 
     #[test]
-    fn a_bad_row_is_reported_with_its_line() {
+    fn invalid_row_is_reported_with_line_number() {
         for bad in [
             "a,0",
             "a,0,5,6,7",
@@ -172,18 +176,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_exported_is_read_again() {
+    fn exported_plan_round_trips() {
         for group in [
             "g", "g,1", "a;b;c", "a \"b\"", " g ", "1\r\n2", "=1+1", "'=x", "'x", "\tx",
         ] {
             let plan = Plan::parse(&line(Some(group), "t", 3, 9)).unwrap();
-            assert!(!plan.is_of_one_group());
+            assert!(!plan.is_single_group());
             assert_eq!(
-                plan.of(group),
+                plan.offsets_for(group),
                 [(("t".to_owned(), 3), 9)].into(),
                 "{group:?}"
             );
-            assert_eq!(plan.of("other"), BTreeMap::new());
+            assert_eq!(plan.offsets_for("other"), BTreeMap::new());
         }
         assert_eq!(line(None, "t", 3, 9), "t,3,9\n");
         assert_eq!(line(Some("g"), "t", 3, 9), "g,t,3,9\n");

@@ -12,12 +12,12 @@ use serde::Serialize;
 
 use super::plan::{self, Plan};
 use super::scope::{self, Topics};
-use super::{Chosen, partly};
+use super::{GroupArgs, partial_result};
 use crate::client::Client;
-use crate::client::ends::{EARLIEST, LATEST, at};
 use crate::client::groups::{self, Committed};
-use crate::client::topics::{Cluster, Place, omitted};
-use crate::output::{Failure, Format, Row, check, complain, render};
+use crate::client::list_offsets::{EARLIEST, LATEST, offsets_at};
+use crate::client::topics::{Cluster, PartitionId, omitted_error};
+use crate::output::{Failure, Format, Row, check, print_diagnostic, render};
 
 /// Maximum size of a `--from-file` file, in MiB.
 const FILE_MIB_MAX: u64 = 256;
@@ -27,7 +27,7 @@ const FILE_MIB_MAX: u64 = 256;
 #[allow(clippy::struct_excessive_bools, reason = "flags")]
 pub(super) struct Reset {
     #[command(flatten)]
-    groups: Chosen,
+    groups: GroupArgs,
     /// Show the new offsets without committing them (the default)
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
@@ -87,25 +87,25 @@ enum Target {
     Shift(i64),
     /// Milliseconds since the epoch.
     Time(i64),
-    Listed(Plan),
+    FromFile(Plan),
 }
 
 /// The offsets of a partition from which its new offset is computed.
 #[derive(Debug, Clone, Copy, Default)]
-struct Known {
+struct PartitionOffsets {
     earliest: i64,
     latest: i64,
     committed: Option<i64>,
     /// The first offset at or after the requested time, if there is one.
-    timed: Option<i64>,
+    at_timestamp: Option<i64>,
     /// The offset from `--from-file`.
-    listed: Option<i64>,
+    from_file: Option<i64>,
 }
 
 /// A partition's old and new offset.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Moved {
+pub(super) struct ResetRow {
     group: String,
     topic: String,
     partition: i32,
@@ -114,7 +114,7 @@ pub(super) struct Moved {
     committed: bool,
 }
 
-impl Row for Moved {
+impl Row for ResetRow {
     const HEADINGS: &'static [&'static str] = &[
         "GROUP",
         "TOPIC",
@@ -140,15 +140,15 @@ impl Row for Moved {
 impl Reset {
     pub(super) async fn run(&self, client: &mut Client, format: Format) -> Result<String, Failure> {
         let target = self.strategy.target(client.now_ms())?;
-        let listed = matches!(target, Target::Listed(_));
-        if self.topics.is_empty() && !self.all_topics && !listed {
+        let from_file = matches!(target, Target::FromFile(_));
+        if self.topics.is_empty() && !self.all_topics && !from_file {
             let what = "--topic or --all-topics is required";
             return Err(Failure::Usage(what.to_owned()));
         }
         let mut groups = self.groups.names(client).await?;
         let several = self.groups.all_groups || groups.len() > 1;
-        if let Target::Listed(plan) = &target {
-            if several && plan.is_of_one_group() {
+        if let Target::FromFile(plan) = &target {
+            if several && plan.is_single_group() {
                 let what = "--from-file: to reset several groups, each row must name its group";
                 return Err(Failure::Usage(what.to_owned()));
             }
@@ -157,12 +157,12 @@ impl Reset {
         let mut rows = Vec::new();
         let mut failed = None;
         for group in &groups {
-            match self.one(client, group, &target).await {
-                Ok((moved, refused)) => {
-                    rows.extend(moved);
-                    failed = failed.or(refused);
+            match self.reset_group(client, group, &target).await {
+                Ok((new_offsets, rejected)) => {
+                    rows.extend(new_offsets);
+                    failed = failed.or(rejected);
                 }
-                Err(failure) if failure.is_of_the_connection() => {
+                Err(failure) if failure.is_connection_error() => {
                     failed = Some(failure);
                     break;
                 }
@@ -181,7 +181,7 @@ impl Reset {
         };
         match failed {
             Some(failure) if rows.is_empty() => Err(failure),
-            failed => partly(output, failed),
+            failed => partial_result(output, failed),
         }
     }
 
@@ -195,128 +195,131 @@ impl Reset {
     ) -> Result<(), Failure> {
         if self.groups.all_groups {
             if let Some(group) = plan.groups().find(|group| !groups.contains(group)) {
-                return Err(Failure::Refused(format!(
+                return Err(Failure::Rejected(format!(
                     "--from-file: group {group} does not exist, so no offsets were reset; remove \
                      its rows, or name the groups in place of --all-groups to create it"
                 )));
             }
-            groups.retain(|group| !plan.of(group).is_empty());
+            groups.retain(|group| !plan.offsets_for(group).is_empty());
             if groups.is_empty() {
-                return Err(Failure::Refused(
+                return Err(Failure::Rejected(
                     "--from-file: no rows for any group".to_owned(),
                 ));
             }
         }
-        let mut listed = BTreeMap::new();
+        let mut from_file = BTreeMap::new();
         for group in groups {
-            let rows = plan.of(group);
+            let rows = plan.offsets_for(group);
             if rows.is_empty() {
-                return Err(Failure::Refused(format!(
+                return Err(Failure::Rejected(format!(
                     "--from-file: no rows for group {group}"
                 )));
             }
             require_inactive(client, group).await?;
-            listed.extend(rows);
+            from_file.extend(rows);
         }
         let committed = BTreeMap::new();
-        let known = self.known(client, &Target::Current, &committed, &listed);
-        known.await.map(drop)
+        let offsets = self.load_offsets(client, &Target::Current, &committed, &from_file);
+        offsets.await.map(drop)
     }
 
-    async fn one(
+    async fn reset_group(
         &self,
         client: &mut Client,
         group: &str,
         target: &Target,
-    ) -> Result<(Vec<Moved>, Option<Failure>), Failure> {
+    ) -> Result<(Vec<ResetRow>, Option<Failure>), Failure> {
         require_inactive(client, group).await?;
         let committed = groups::committed(client, group, false).await?;
-        let listed = match target {
-            Target::Listed(plan) => plan.of(group),
+        let from_file = match target {
+            Target::FromFile(plan) => plan.offsets_for(group),
             _ => BTreeMap::new(),
         };
-        let known = self.known(client, target, &committed, &listed).await?;
-        let mut moved = BTreeMap::new();
-        for (place, known) in &known {
-            if let Some(offset) = decide(target, place, *known)? {
-                let asked = match target {
-                    Target::Offset(asked) => Some(*asked),
-                    _ => known.listed,
+        let offsets = self
+            .load_offsets(client, target, &committed, &from_file)
+            .await?;
+        let mut new_offsets = BTreeMap::new();
+        for (tp, offsets) in &offsets {
+            if let Some(offset) = new_offset(target, tp, *offsets)? {
+                let requested = match target {
+                    Target::Offset(requested) => Some(*requested),
+                    _ => offsets.from_file,
                 };
-                if let Some(asked) = asked.filter(|asked| *asked != offset) {
-                    let (topic, partition) = place;
-                    complain(&format!(
-                        "warning: offset {asked} is out of range for {topic}-{partition}; using \
+                if let Some(requested) = requested.filter(|requested| *requested != offset) {
+                    let (topic, partition) = tp;
+                    print_diagnostic(&format!(
+                        "warning: offset {requested} is out of range for {topic}-{partition}; using \
                          {offset} for group {group}"
                     ));
                 }
-                moved.insert(place.clone(), offset);
+                new_offsets.insert(tp.clone(), offset);
             }
         }
-        if moved.is_empty() && !self.groups.all_groups {
-            return Err(Failure::Refused(match target {
-                Target::Listed(_) => {
+        if new_offsets.is_empty() && !self.groups.all_groups {
+            return Err(Failure::Rejected(match target {
+                Target::FromFile(_) => {
                     format!("--from-file: no row for group {group} matches --topic")
                 }
                 _ => format!("group {group} does not exist or has no committed offsets"),
             }));
         }
-        let refused = if self.execute && !moved.is_empty() {
-            let moved = moved.iter().map(|(place, offset)| (place, *offset, ""));
-            Some(groups::commit(client, group, moved).await?)
+        let rejected = if self.execute && !new_offsets.is_empty() {
+            let new_offsets = new_offsets.iter().map(|(tp, offset)| (tp, *offset, ""));
+            Some(groups::commit(client, group, new_offsets).await?)
         } else {
             None
         };
-        Ok(outcome(group, moved, &committed, refused.as_ref()))
+        Ok(outcome(group, new_offsets, &committed, rejected.as_ref()))
     }
 
-    /// Collects the [`Known`] offsets of each selected partition.
-    async fn known(
+    /// Collects the [`PartitionOffsets`] offsets of each selected partition.
+    async fn load_offsets(
         &self,
         client: &mut Client,
         target: &Target,
-        committed: &BTreeMap<Place, Committed>,
-        listed: &BTreeMap<Place, i64>,
-    ) -> Result<BTreeMap<Place, Known>, Failure> {
+        committed: &BTreeMap<PartitionId, Committed>,
+        from_file: &BTreeMap<PartitionId, i64>,
+    ) -> Result<BTreeMap<PartitionId, PartitionOffsets>, Failure> {
         let wanted = if !self.topics.is_empty() {
             self.topics.wanted()?
-        } else if listed.is_empty() {
+        } else if from_file.is_empty() {
             committed.keys().cloned().collect()
         } else {
-            listed.keys().cloned().collect()
+            from_file.keys().cloned().collect()
         };
         let topics = scope::topics(&wanted);
-        let cluster = Cluster::ask(client, Some(&topics)).await?;
-        let (leaders, places) = (
+        let cluster = Cluster::load_checked(client, Some(&topics)).await?;
+        let (leaders, partitions) = (
             cluster.leaders(),
             scope::expand(&wanted, &cluster.partitions),
         );
-        let earliest = at(client, &leaders, &places, EARLIEST).await?;
-        let latest = at(client, &leaders, &places, LATEST).await?;
-        let timed = match target {
-            Target::Time(time) => at(client, &leaders, &places, *time).await?,
+        let earliest = offsets_at(client, &leaders, &partitions, EARLIEST).await?;
+        let latest = offsets_at(client, &leaders, &partitions, LATEST).await?;
+        let at_timestamp = match target {
+            Target::Time(time) => offsets_at(client, &leaders, &partitions, *time).await?,
             _ => BTreeMap::new(),
         };
-        let of =
-            |map: &BTreeMap<Place, Option<i64>>, place: &Place| map.get(place).copied().flatten();
-        let known = places.into_iter().map(|place| {
-            let known = Known {
-                earliest: of(&earliest, &place).ok_or_else(|| omitted(&place))?,
-                latest: of(&latest, &place).ok_or_else(|| omitted(&place))?,
-                committed: committed.get(&place).map(|committed| committed.offset),
-                timed: of(&timed, &place),
-                listed: listed.get(&place).copied(),
+        let of = |map: &BTreeMap<PartitionId, Option<i64>>, tp: &PartitionId| {
+            map.get(tp).copied().flatten()
+        };
+        let offsets = partitions.into_iter().map(|tp| {
+            let offsets = PartitionOffsets {
+                earliest: of(&earliest, &tp).ok_or_else(|| omitted_error(&tp))?,
+                latest: of(&latest, &tp).ok_or_else(|| omitted_error(&tp))?,
+                committed: committed.get(&tp).map(|committed| committed.offset),
+                at_timestamp: of(&at_timestamp, &tp),
+                from_file: from_file.get(&tp).copied(),
             };
-            Ok((place, known))
+            Ok((tp, offsets))
         });
-        known.collect()
+        offsets.collect()
     }
 }
 
 async fn require_inactive(client: &mut Client, group: &str) -> Result<(), Failure> {
     match groups::describe(client, group).await?.group_state.as_str() {
         "Empty" | "Dead" => Ok(()),
-        state => Err(Failure::Refused(format!(
+        state => Err(Failure::Rejected(format!(
             "cannot reset offsets of group {group} in state {state}; stop its consumers first"
         ))),
     }
@@ -334,14 +337,14 @@ impl Strategy {
         } else if let Some(by) = self.shift_by {
             Target::Shift(by)
         } else if let Some(text) = &self.to_datetime {
-            Target::Time(time(text)?)
+            Target::Time(parse_datetime(text)?)
         } else if let Some(text) = &self.by_duration {
-            Target::Time(before(now_ms, text)?)
+            Target::Time(subtract_duration(now_ms, text)?)
         } else if let Some(path) = &self.from_file {
             let text = read_text(path, FILE_MIB_MAX).map_err(|error| error.to_string());
             let plan = text.and_then(|text| Plan::parse(&text));
             let failed = |why| Failure::Usage(format!("{}: {why}", path.display()));
-            Target::Listed(plan.map_err(failed)?)
+            Target::FromFile(plan.map_err(failed)?)
         } else if to_earliest {
             Target::Earliest
         } else if to_latest {
@@ -353,7 +356,7 @@ impl Strategy {
 }
 
 /// Parses a date and time to epoch milliseconds. The default time zone is UTC.
-fn time(text: &str) -> Result<i64, Failure> {
+fn parse_datetime(text: &str) -> Result<i64, Failure> {
     let stamp = text.parse::<Timestamp>().or_else(|_| {
         let civil: DateTime = text.parse()?;
         civil.to_zoned(TimeZone::UTC).map(|zoned| zoned.timestamp())
@@ -363,15 +366,15 @@ fn time(text: &str) -> Result<i64, Failure> {
 }
 
 /// Returns `now_ms` minus the duration `text`. A day counts as 24 hours.
-fn before(now_ms: i64, text: &str) -> Result<i64, Failure> {
-    let refuse = |why: String| Failure::Usage(format!("--by-duration {text}: {why}"));
+fn subtract_duration(now_ms: i64, text: &str) -> Result<i64, Failure> {
+    let invalid = |why: String| Failure::Usage(format!("--by-duration {text}: {why}"));
     let span: Span = text
         .parse()
-        .map_err(|error: jiff::Error| refuse(error.to_string()))?;
+        .map_err(|error: jiff::Error| invalid(error.to_string()))?;
     let duration = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours());
-    let duration = duration.map_err(|error| refuse(error.to_string()))?;
+    let duration = duration.map_err(|error| invalid(error.to_string()))?;
     if duration.is_negative() {
-        return Err(refuse("must not be negative".to_owned()));
+        return Err(invalid("must not be negative".to_owned()));
     }
     let ms = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
     Ok(now_ms.saturating_sub(ms))
@@ -379,14 +382,18 @@ fn before(now_ms: i64, text: &str) -> Result<i64, Failure> {
 
 /// Returns a partition's new offset, or `None` to leave it unchanged. The offset is clamped to the
 /// log's range, except with `--to-current`, as in Kafka's tool.
-fn decide(target: &Target, place: &Place, known: Known) -> Result<Option<i64>, Failure> {
-    let Known {
+fn new_offset(
+    target: &Target,
+    tp: &PartitionId,
+    offsets: PartitionOffsets,
+) -> Result<Option<i64>, Failure> {
+    let PartitionOffsets {
         earliest,
         latest,
         committed,
-        timed,
-        listed,
-    } = known;
+        at_timestamp,
+        from_file,
+    } = offsets;
     let offset = match target {
         Target::Earliest => earliest,
         Target::Latest => latest,
@@ -394,15 +401,15 @@ fn decide(target: &Target, place: &Place, known: Known) -> Result<Option<i64>, F
         Target::Offset(offset) => *offset,
         Target::Shift(by) => {
             let Some(committed) = committed else {
-                return Err(Failure::Refused(format!(
+                return Err(Failure::Rejected(format!(
                     "--shift-by: no offset is committed for {}-{}",
-                    place.0, place.1
+                    tp.0, tp.1
                 )));
             };
             committed.saturating_add(*by)
         }
-        Target::Time(_) => timed.unwrap_or(latest),
-        Target::Listed(_) => match listed {
+        Target::Time(_) => at_timestamp.unwrap_or(latest),
+        Target::FromFile(_) => match from_file {
             Some(offset) => offset,
             None => return Ok(None),
         },
@@ -410,25 +417,25 @@ fn decide(target: &Target, place: &Place, known: Known) -> Result<Option<i64>, F
     Ok(Some(offset.min(latest).max(earliest)))
 }
 
-/// Builds the output rows. `refused` holds the error codes of rejected commits, and is `None` in a
+/// Builds the output rows. `rejected` holds the error codes of rejected commits, and is `None` in a
 /// dry run. A rejected commit fails the command, but all partitions are still reported.
 fn outcome(
     group: &str,
-    moved: BTreeMap<Place, i64>,
-    before: &BTreeMap<Place, Committed>,
-    refused: Option<&BTreeMap<Place, i16>>,
-) -> (Vec<Moved>, Option<Failure>) {
-    let first = refused.and_then(|refused| refused.iter().next());
+    new_offsets: BTreeMap<PartitionId, i64>,
+    before: &BTreeMap<PartitionId, Committed>,
+    rejected: Option<&BTreeMap<PartitionId, i16>>,
+) -> (Vec<ResetRow>, Option<Failure>) {
+    let first = rejected.and_then(|rejected| rejected.iter().next());
     let failed = first.and_then(|((topic, partition), code)| {
         let what = || format!("failed to commit {topic}-{partition} for group {group}");
         check(*code, what).err()
     });
-    let rows = moved.into_iter().map(|(place, new_offset)| Moved {
+    let rows = new_offsets.into_iter().map(|(tp, new_offset)| ResetRow {
         group: group.to_owned(),
-        current_offset: before.get(&place).map(|committed| committed.offset),
-        committed: refused.is_some_and(|refused| !refused.contains_key(&place)),
-        topic: place.0,
-        partition: place.1,
+        current_offset: before.get(&tp).map(|committed| committed.offset),
+        committed: rejected.is_some_and(|rejected| !rejected.contains_key(&tp)),
+        topic: tp.0,
+        partition: tp.1,
         new_offset,
     });
     (rows.collect(), failed)
@@ -439,79 +446,88 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_refused_does_not_hide_who_is_moved() {
-        let place = |partition| ("t".to_owned(), partition);
-        let moved: BTreeMap<Place, i64> = [(place(0), 5), (place(1), 6), (place(2), 7)].into();
-        let told = |refused: Option<&BTreeMap<Place, i16>>| {
-            let (rows, failed) = outcome("g", moved.clone(), &BTreeMap::new(), refused);
+    fn rejected_commit_does_not_hide_other_partitions() {
+        let tp = |partition| ("t".to_owned(), partition);
+        let new_offsets: BTreeMap<PartitionId, i64> = [(tp(0), 5), (tp(1), 6), (tp(2), 7)].into();
+        let report = |rejected: Option<&BTreeMap<PartitionId, i16>>| {
+            let (rows, failed) = outcome("g", new_offsets.clone(), &BTreeMap::new(), rejected);
             let rows: Vec<_> = rows.iter().map(|r| (r.partition, r.committed)).collect();
             (rows, failed)
         };
-        let planned = told(None);
+        let planned = report(None);
         assert_eq!(planned.0, [(0, false), (1, false), (2, false)]);
         assert!(planned.1.is_none());
-        let (rows, failed) = told(Some(&[(place(1), 3)].into()));
+        let (rows, failed) = report(Some(&[(tp(1), 3)].into()));
         assert_eq!(rows, [(0, true), (1, false), (2, true)]);
         let text = format!("{:?}", failed.unwrap());
         assert!(
             text.contains("t-1 for group g") && text.contains("(3)"),
             "{text}"
         );
-        let (rows, failed) = told(Some(&BTreeMap::new()));
+        let (rows, failed) = report(Some(&BTreeMap::new()));
         assert!(rows.iter().all(|(_, committed)| *committed) && failed.is_none());
     }
 
-    fn decided(target: &Target, committed: Option<i64>, timed: Option<i64>) -> Option<i64> {
-        let known = Known {
+    fn resolve(target: &Target, committed: Option<i64>, at_timestamp: Option<i64>) -> Option<i64> {
+        let offsets = PartitionOffsets {
             earliest: 10,
             latest: 100,
             committed,
-            timed,
-            listed: None,
+            at_timestamp,
+            from_file: None,
         };
-        decide(target, &("t".to_owned(), 0), known).unwrap()
+        new_offset(target, &("t".to_owned(), 0), offsets).unwrap()
     }
 
     #[test]
-    fn every_strategy_but_the_current_offset_stays_within_the_log() {
-        assert_eq!(decided(&Target::Earliest, Some(50), None), Some(10));
-        assert_eq!(decided(&Target::Latest, Some(50), None), Some(100));
-        assert_eq!(decided(&Target::Current, Some(50), None), Some(50));
-        assert_eq!(decided(&Target::Current, Some(5), None), Some(5));
-        assert_eq!(decided(&Target::Current, None, None), Some(100));
-        assert_eq!(decided(&Target::Offset(7), None, None), Some(10));
-        assert_eq!(decided(&Target::Offset(101), None, None), Some(100));
-        assert_eq!(decided(&Target::Shift(-20), Some(50), None), Some(30));
-        assert_eq!(decided(&Target::Shift(i64::MAX), Some(50), None), Some(100));
-        assert_eq!(decided(&Target::Time(0), None, Some(60)), Some(60));
-        assert_eq!(decided(&Target::Time(0), None, None), Some(100));
-        let place = ("t".to_owned(), 0);
-        let file = Target::Listed(Plan::default());
-        assert_eq!(decided(&file, Some(50), None), None);
-        let known = Known {
+    fn every_strategy_except_to_current_is_clamped_to_the_log() {
+        assert_eq!(resolve(&Target::Earliest, Some(50), None), Some(10));
+        assert_eq!(resolve(&Target::Latest, Some(50), None), Some(100));
+        assert_eq!(resolve(&Target::Current, Some(50), None), Some(50));
+        assert_eq!(resolve(&Target::Current, Some(5), None), Some(5));
+        assert_eq!(resolve(&Target::Current, None, None), Some(100));
+        assert_eq!(resolve(&Target::Offset(7), None, None), Some(10));
+        assert_eq!(resolve(&Target::Offset(101), None, None), Some(100));
+        assert_eq!(resolve(&Target::Shift(-20), Some(50), None), Some(30));
+        assert_eq!(resolve(&Target::Shift(i64::MAX), Some(50), None), Some(100));
+        assert_eq!(resolve(&Target::Time(0), None, Some(60)), Some(60));
+        assert_eq!(resolve(&Target::Time(0), None, None), Some(100));
+        let tp = ("t".to_owned(), 0);
+        let file = Target::FromFile(Plan::default());
+        assert_eq!(resolve(&file, Some(50), None), None);
+        let offsets = PartitionOffsets {
             latest: 100,
-            listed: Some(101),
-            ..Known::default()
+            from_file: Some(101),
+            ..PartitionOffsets::default()
         };
-        assert_eq!(decide(&file, &place, known), Ok(Some(100)));
-        let known = Known::default();
-        assert!(decide(&Target::Shift(1), &place, known).is_err());
+        assert_eq!(new_offset(&file, &tp, offsets), Ok(Some(100)));
+        let offsets = PartitionOffsets::default();
+        assert!(new_offset(&Target::Shift(1), &tp, offsets).is_err());
     }
 
     #[test]
-    fn times_are_utc_unless_they_say_otherwise() {
-        assert_eq!(time("1970-01-01T00:00:01.500").unwrap(), 1_500);
-        assert_eq!(time("1970-01-01T01:00:00.000+01:00").unwrap(), 0);
-        assert_eq!(time("1970-01-01T00:00:02Z").unwrap(), 2_000);
-        assert!(matches!(time("yesterday"), Err(Failure::Usage(_))));
+    fn datetime_defaults_to_utc() {
+        assert_eq!(parse_datetime("1970-01-01T00:00:01.500").unwrap(), 1_500);
+        assert_eq!(parse_datetime("1970-01-01T01:00:00.000+01:00").unwrap(), 0);
+        assert_eq!(parse_datetime("1970-01-01T00:00:02Z").unwrap(), 2_000);
+        assert!(matches!(
+            parse_datetime("yesterday"),
+            Err(Failure::Usage(_))
+        ));
     }
 
     #[test]
     fn durations_are_iso_8601() {
         let day = 86_400_000;
-        assert_eq!(before(2 * day, "P1D").unwrap(), day);
-        assert_eq!(before(day, "PT1H30M").unwrap(), day - 5_400_000);
-        assert!(matches!(before(0, "-P1D"), Err(Failure::Usage(_))));
-        assert!(matches!(before(0, "1 day ago"), Err(Failure::Usage(_))));
+        assert_eq!(subtract_duration(2 * day, "P1D").unwrap(), day);
+        assert_eq!(subtract_duration(day, "PT1H30M").unwrap(), day - 5_400_000);
+        assert!(matches!(
+            subtract_duration(0, "-P1D"),
+            Err(Failure::Usage(_))
+        ));
+        assert!(matches!(
+            subtract_duration(0, "1 day ago"),
+            Err(Failure::Usage(_))
+        ));
     }
 }

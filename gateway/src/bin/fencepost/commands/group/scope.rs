@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
-use crate::client::topics::Place;
+use crate::client::topics::PartitionId;
 use crate::output::Failure;
 
 /// The partition number that stands for all partitions of a topic.
@@ -31,7 +31,7 @@ impl Topics {
     }
 
     /// Returns the selected partitions, with [`ALL`] for a whole topic.
-    pub(super) fn wanted(&self) -> Result<Vec<Place>, Failure> {
+    pub(super) fn wanted(&self) -> Result<Vec<PartitionId>, Failure> {
         let mut wanted = Vec::new();
         for text in &self.topics {
             let Some((topic, partitions)) = text.split_once(':') else {
@@ -49,17 +49,23 @@ impl Topics {
     }
 }
 
-/// Returns the distinct topics of `places`.
-pub(super) fn topics(places: &[Place]) -> Vec<String> {
-    let mut topics: Vec<String> = places.iter().map(|(topic, _)| topic.clone()).collect();
+/// Returns the distinct topics of `topic_partitions`.
+pub(super) fn topics(topic_partitions: &[PartitionId]) -> Vec<String> {
+    let mut topics: Vec<String> = topic_partitions
+        .iter()
+        .map(|(topic, _)| topic.clone())
+        .collect();
     topics.sort();
     topics.dedup();
     topics
 }
 
 /// Expands `wanted` into individual partitions, using `present` for whole topics.
-pub(super) fn expand<T>(wanted: &[Place], present: &BTreeMap<Place, T>) -> Vec<Place> {
-    let mut places: Vec<Place> = wanted
+pub(super) fn expand<T>(
+    wanted: &[PartitionId],
+    present: &BTreeMap<PartitionId, T>,
+) -> Vec<PartitionId> {
+    let mut topic_partitions: Vec<PartitionId> = wanted
         .iter()
         .flat_map(|(topic, partition)| match *partition {
             ALL => present
@@ -70,9 +76,9 @@ pub(super) fn expand<T>(wanted: &[Place], present: &BTreeMap<Place, T>) -> Vec<P
             _ => vec![(topic.clone(), *partition)],
         })
         .collect();
-    places.sort();
-    places.dedup();
-    places
+    topic_partitions.sort();
+    topic_partitions.dedup();
+    topic_partitions
 }
 
 #[cfg(test)]
@@ -80,19 +86,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scope_names_topics_or_partitions() {
+    fn scope_selects_topics_or_partitions() {
         let wanted = Topics::new(&["a", "b:0,2"]).wanted().unwrap();
-        let place = |topic: &str, partition| (topic.to_owned(), partition);
-        assert_eq!(wanted, [place("a", ALL), place("b", 0), place("b", 2)]);
+        let tp = |topic: &str, partition| (topic.to_owned(), partition);
+        assert_eq!(wanted, [tp("a", ALL), tp("b", 0), tp("b", 2)]);
         assert!(Topics::new(&[]).is_empty());
         assert!(Topics::new(&["a:x"]).wanted().is_err());
-        let present = [place("a", 0), place("a", 1), place("b", 0)];
-        let present = present.map(|place| (place, ())).into();
-        let places = expand(&wanted, &present);
+        let present = [tp("a", 0), tp("a", 1), tp("b", 0)];
+        let present = present.map(|tp| (tp, ())).into();
+        let topic_partitions = expand(&wanted, &present);
         assert_eq!(
-            places,
-            [place("a", 0), place("a", 1), place("b", 0), place("b", 2)]
+            topic_partitions,
+            [tp("a", 0), tp("a", 1), tp("b", 0), tp("b", 2)]
         );
-        assert_eq!(topics(&places), ["a", "b"]);
+        assert_eq!(topics(&topic_partitions), ["a", "b"]);
     }
 }

@@ -12,17 +12,17 @@ use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeLogDirsReque
 use super::mirror::BATCH_LEN_MAX;
 use super::portable::portable;
 use super::report::{Level, Report, Reporting};
-use super::select::{self, Group, Selection};
-use super::{TIMEOUT_MS, counted, incomplete};
+use super::select::{self, GroupOffsets, Selection};
+use super::{TIMEOUT_MS, incomplete, pluralize};
 use crate::client::batches::split;
-use crate::client::configs::{self, Described};
-use crate::client::cursor::SLOW_STORAGE;
-use crate::client::ends::Isolation;
+use crate::client::configs::{self, ConfigMap};
+use crate::client::cursor::SLOW_STORAGE_HINT;
 use crate::client::groups;
+use crate::client::list_offsets::Isolation;
 use crate::client::remote::{Bounds, Remote, all};
 use crate::client::security::Security;
-use crate::client::topics::{Cluster, Held, Place};
-use crate::client::{Client, Connect, RETRY_PAUSE};
+use crate::client::topics::{Cluster, PartitionId, PartitionMetadata};
+use crate::client::{Client, Connect, RETRY_BACKOFF};
 use crate::output::{Failure, check};
 
 /// Broker configs that applications depend on.
@@ -42,7 +42,7 @@ const BROKER_KEYS: [&str; 11] = [
 const METADATA_LIMIT: &str = "offset.metadata.max.bytes";
 const SECURITY_DISABLED: i16 = 54;
 /// The largest batch that every store accepts.
-const BATCH_LEN_ANYWHERE: usize = 16 << 20;
+const PORTABLE_BATCH_LEN_MAX: usize = 16 << 20;
 const BATCH_LIMITS: &str =
     "the default store takes batches of up to 64 MiB; layout=kv, PostgreSQL and S3 take 16 MiB";
 
@@ -64,10 +64,10 @@ pub(crate) struct Assess {
 }
 
 /// The severity and explanation of each finding of a check.
-type Found = Result<Vec<(Level, String)>, Failure>;
+type Findings = Result<Vec<(Level, String)>, Failure>;
 
 /// Adds the findings of a check. A check that failed is reported as `Level::Unknown`.
-fn add(report: &mut Report, subject: &str, check: &'static str, found: Found) {
+fn add(report: &mut Report, subject: &str, check: &'static str, found: Findings) {
     for (level, why) in found.unwrap_or_else(|why| vec![(Level::Unknown, why.to_string())]) {
         report.add(level, subject, check, why);
     }
@@ -86,7 +86,7 @@ impl Assess {
         let source = &mut Remote::open(&Connect::to(&self.source, security, self.timeout)).await?;
         let title = format!("fencepost assess {}", self.source);
         let mut report = Report::new(title, ["blocks", "unknown", "changes", "works"]);
-        let topics = self.selection.checked(source).await?;
+        let topics = self.selection.checked_topics(source).await?;
         if security.is_some_and(Security::is_secured) {
             let why = "clients use TLS or SASL, so set them up on Fencepost; \
                        SCRAM passwords cannot be copied, and Kerberos and OAUTHBEARER \
@@ -97,11 +97,11 @@ impl Assess {
             let why = "there is no topic that this client may see";
             report.add(Level::Note, "cluster", "topics", why);
         }
-        let described = source.persist(async |it| configs::of_each(it, &topics).await);
+        let described = source.with_retries(async |it| configs::by_topic(it, &topics).await);
         let described = described.await?;
         let sizes = sizes(source, &topics).await;
         let total = sizes.clone().map(|sizes| vec![total(&sizes, &described)]);
-        let broker = configs::of_a_broker(&mut source.client).await;
+        let broker = configs::for_any_broker(&mut source.client).await;
         for (check, found) in [
             ("replication", Ok(replication(&source.cluster))),
             ("acls", acls(&mut source.client).await),
@@ -137,11 +137,11 @@ impl Assess {
     ) -> Result<(), Failure> {
         let with_offsets = self.selection.groups(source, topics, false).await?;
         // Other groups matter too, unless only some topics are to move.
-        let is_whole = !self.selection.has_topic_patterns();
+        let includes_all_groups = !self.selection.has_topic_patterns();
         for listed in select::list(source).await? {
             let name = &listed.group;
             let offsets = with_offsets.get(name);
-            if !self.selection.has_group(name) || (offsets.is_none() && !is_whole) {
+            if !self.selection.has_group(name) || (offsets.is_none() && !includes_all_groups) {
                 continue;
             }
             let found = match (listed.kind.to_ascii_lowercase().as_str(), offsets) {
@@ -162,7 +162,7 @@ impl Assess {
                 report.add(Level::Note, format!("group {name}"), "offsets", why);
             }
             if listed.kind.eq_ignore_ascii_case("consumer") {
-                let set = configs::set_on_group(&mut source.client, name).await;
+                let set = configs::group_overrides(&mut source.client, name).await;
                 let note = |it| {
                     (
                         Level::Note,
@@ -178,7 +178,7 @@ impl Assess {
 }
 
 /// Why Fencepost would reject an offset of this group by default.
-fn long_metadata(group: &Group) -> Option<String> {
+fn long_metadata(group: &GroupOffsets) -> Option<String> {
     let offsets = group.iter().flat_map(BTreeMap::values);
     let longest = offsets.map(|it| it.metadata.encode_utf16().count()).max()?;
     let ours: usize = Settings::default().get(METADATA_LIMIT).value.parse().ok()?;
@@ -192,7 +192,7 @@ fn long_metadata(group: &Group) -> Option<String> {
 
 /// Whether Fencepost has the assignor of a consumer group.
 async fn assignor(source: &mut Remote, group: &str) -> Result<(Level, String), Failure> {
-    let described = source.persist(async |it| groups::describe(it, group).await);
+    let described = source.with_retries(async |it| groups::describe(it, group).await);
     Ok(match described.await?.protocol_data.as_str() {
         "" | "uniform" | "range" => (Level::Pass, "the consumer protocol is supported".to_owned()),
         other => (
@@ -209,9 +209,9 @@ fn replication(cluster: &Cluster) -> Vec<(Level, String)> {
     most.iter().map(|count| (Level::Note, why(count))).collect()
 }
 
-async fn acls(client: &mut Client) -> Found {
+async fn acls(client: &mut Client) -> Findings {
     let response = client
-        .call(None, |_| crate::client::acls::everything())
+        .call(None, |_| crate::client::acls::match_all())
         .await?;
     if response.error_code != SECURITY_DISABLED {
         check(response.error_code, || "DescribeAcls".to_owned())?;
@@ -223,14 +223,14 @@ async fn acls(client: &mut Client) -> Found {
                 Level::Note,
                 format!(
                     "{}: set authorizer.class.name, and run mirror with --acls",
-                    counted(count, "ACL")
+                    pluralize(count, "ACL")
                 ),
             ),
         },
     ])
 }
 
-async fn quotas(client: &mut Client) -> Found {
+async fn quotas(client: &mut Client) -> Findings {
     let response = client
         .call(None, |_| DescribeClientQuotasRequest::default())
         .await?;
@@ -240,13 +240,13 @@ async fn quotas(client: &mut Client) -> Found {
             0 => (Level::Pass, "there are no quotas".to_owned()),
             count => (
                 Level::Note,
-                format!("{} would not be enforced", counted(count, "quota")),
+                format!("{} would not be enforced", pluralize(count, "quota")),
             ),
         },
     ])
 }
 
-fn broker_configs(source: &Described) -> Vec<(Level, String)> {
+fn broker_configs(source: &ConfigMap) -> Vec<(Level, String)> {
     let differing = BROKER_KEYS.into_iter().filter_map(|key| {
         let ours = Settings::default().get(key).value;
         let why = match configs::value(source, key) {
@@ -260,10 +260,10 @@ fn broker_configs(source: &Described) -> Vec<(Level, String)> {
         };
         Some((Level::Note, why))
     });
-    or_works(differing.collect(), "timeouts and defaults are the same")
+    or_pass(differing.collect(), "timeouts and defaults are the same")
 }
 
-fn topic_configs(source: &Described) -> Vec<(Level, String)> {
+fn topic_configs(source: &ConfigMap) -> Vec<(Level, String)> {
     let portable = portable(source);
     let without_effect = portable.kept.iter().filter(|(key, value)| {
         keys::find(key).is_some_and(|it| matches!(it.usage, Use::Fixed(_)) && it.default != *value)
@@ -277,7 +277,7 @@ fn topic_configs(source: &Described) -> Vec<(Level, String)> {
                 .map(|why| format!("a config is not copied: {why}")),
         );
     let blockers = portable.blockers.into_iter().map(|why| (Level::Fail, why));
-    or_works(
+    or_pass(
         blockers
             .chain(reasons.map(|why| (Level::Note, why)))
             .collect(),
@@ -285,7 +285,7 @@ fn topic_configs(source: &Described) -> Vec<(Level, String)> {
     )
 }
 
-fn or_works(found: Vec<(Level, String)>, why: &str) -> Vec<(Level, String)> {
+fn or_pass(found: Vec<(Level, String)>, why: &str) -> Vec<(Level, String)> {
     if found.is_empty() {
         vec![(Level::Pass, why.to_owned())]
     } else {
@@ -294,26 +294,26 @@ fn or_works(found: Vec<(Level, String)>, why: &str) -> Vec<(Level, String)> {
 }
 
 /// Whether a topic is known to be stored only on the brokers' disks.
-fn is_local(configs: &Result<Described, Failure>) -> bool {
+fn is_local(configs: &Result<ConfigMap, Failure>) -> bool {
     let is_tiered = |it| configs::value(it, "remote.storage.enable") == Some("true");
     configs.as_ref().is_ok_and(|it| !is_tiered(it))
 }
 
 fn total(
     sizes: &BTreeMap<String, i64>,
-    described: &BTreeMap<String, Result<Described, Failure>>,
+    described: &BTreeMap<String, Result<ConfigMap, Failure>>,
 ) -> (Level, String) {
     let bytes: i64 = sizes.values().sum();
     match described.values().filter(|it| !is_local(it)).count() {
         0 => {
-            let topics = counted(sizes.len(), "topic");
+            let topics = pluralize(sizes.len(), "topic");
             (Level::Pass, format!("{topics} with {bytes} bytes to copy"))
         }
         tiered => {
             let why = format!(
                 "the size to copy is unknown: the brokers' disks hold {bytes} bytes, and {} may \
                  have more in tiered storage",
-                counted(tiered, "topic")
+                pluralize(tiered, "topic")
             );
             (Level::Note, why)
         }
@@ -331,23 +331,23 @@ async fn sizes(source: &mut Remote, topics: &[String]) -> Result<BTreeMap<String
         })?;
         for topic in response.results.iter().flat_map(|dir| &dir.topics) {
             for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
-                let place = (topic.name.to_string(), it.partition_index);
-                listed.insert((*id, place), it.partition_size);
+                let topic_partition = (topic.name.to_string(), it.partition_index);
+                listed.insert((*id, topic_partition), it.partition_size);
             }
         }
     }
-    let size = |(place, held): (&Place, &Held)| {
+    let size = |(topic_partition, metadata): (&PartitionId, &PartitionMetadata)| {
         // Older brokers respond to a client without permission with an empty list.
-        listed.get(&(held.leader, place.clone())).ok_or_else(|| {
+        listed.get(&(metadata.leader, topic_partition.clone())).ok_or_else(|| {
             Failure::Inconclusive(format!(
                 "the size is unknown: DescribeLogDirs omits {}-{}; the client needs the Describe \
                  permission on the cluster",
-                place.0, place.1
+                topic_partition.0, topic_partition.1
             ))
         })
     };
     let sum = |topic: &String| {
-        let bytes: Result<i64, Failure> = source.cluster.of(topic).map(size).sum();
+        let bytes: Result<i64, Failure> = source.cluster.partitions_of(topic).map(size).sum();
         Ok((topic.clone(), bytes?))
     };
     topics.iter().map(sum).collect()
@@ -360,17 +360,17 @@ async fn records(
     topic: &String,
     size: Option<i64>,
     largest: Option<usize>,
-) -> Found {
+) -> Findings {
     let code = source.cluster.topics.get(topic).map_or(0, |it| it.code);
     check(code, || format!("topic {topic}"))?;
-    let places: Vec<Place> = source.cluster.places([topic]);
+    let topic_partitions: Vec<PartitionId> = source.cluster.partition_ids([topic]);
     let mut found = Vec::new();
-    if let Some(bytes) = largest.filter(|it| *it > BATCH_LEN_ANYWHERE) {
+    if let Some(bytes) = largest.filter(|it| *it > PORTABLE_BATCH_LEN_MAX) {
         let why = format!("max.message.bytes is {bytes}, so mirror may fail: {BATCH_LIMITS}");
         found.push((Level::Note, why));
     }
-    for (place, bounds) in all(source.bounds(&places).await)? {
-        let partition = place.1;
+    for (topic_partition, bounds) in all(source.bounds(&topic_partitions).await)? {
+        let partition = topic_partition.1;
         if bounds.stable < bounds.end {
             let why = format!(
                 "partition {partition} has an open transaction from offset {}; it must end \
@@ -379,11 +379,11 @@ async fn records(
             );
             found.push((Level::Note, why));
         }
-        let first = first_batches(source, &place, bounds).await;
+        let first = first_batches(source, &topic_partition, bounds).await;
         let is_unreadable = first.is_err();
         let finding = first.map_or_else(
             |why| Some((Level::Unknown, format!("was not read: {why}"))),
-            obstacle,
+            check_first_batch,
         );
         found.extend(finding.map(|(level, why)| (level, format!("partition {partition} {why}"))));
         if is_unreadable {
@@ -394,8 +394,8 @@ async fn records(
     let size = size.map_or("of unknown size".to_owned(), |it| {
         format!("with {it} bytes")
     });
-    let partitions = counted(places.len(), "partition");
-    Ok(or_works(
+    let partitions = pluralize(topic_partitions.len(), "partition");
+    Ok(or_pass(
         found,
         &format!("{partitions} {size} can be mirrored"),
     ))
@@ -404,29 +404,29 @@ async fn records(
 /// The start of a partition's log; empty only if the log is.
 async fn first_batches(
     source: &mut Remote,
-    place: &Place,
+    topic_partition: &PartitionId,
     mut bounds: Bounds,
 ) -> Result<Bytes, Failure> {
-    let late = source.client.monotonic() + source.client.patience();
+    let deadline = source.client.monotonic() + source.client.timeout();
     while bounds.start < bounds.end {
-        let fetch = source.fetch_one(place, bounds.start, Isolation::ReadUncommitted);
+        let fetch = source.fetch_one(topic_partition, bounds.start, Isolation::ReadUncommitted);
         let records = fetch.await?.and_then(|it| it.data.records);
         if let Some(records) = records.filter(|it| !it.is_empty()) {
             return Ok(records);
         }
-        if source.client.monotonic() > late {
-            let why = format!("the broker returns no records; {SLOW_STORAGE}");
+        if source.client.monotonic() > deadline {
+            let why = format!("the broker returns no records; {SLOW_STORAGE_HINT}");
             return Err(Failure::Inconclusive(why));
         }
-        source.client.pause(RETRY_PAUSE).await;
+        source.client.sleep(RETRY_BACKOFF).await;
         // Retention may have moved the start.
-        bounds = all(source.bounds([place]).await)?[place];
+        bounds = all(source.bounds([topic_partition]).await)?[topic_partition];
     }
     Ok(Bytes::new())
 }
 
 /// A finding if the first batch is invalid, or too large for some stores.
-fn obstacle(mut records: Bytes) -> Option<(Level, String)> {
+fn check_first_batch(mut records: Bytes) -> Option<(Level, String)> {
     let len = match split(&mut records) {
         Ok(batch) => batch?.bytes().len(),
         Err(why) => return Some((Level::Fail, format!("cannot be mirrored: {why}"))),
@@ -436,6 +436,6 @@ fn obstacle(mut records: Bytes) -> Option<(Level, String)> {
     } else {
         Level::Note
     };
-    (len > BATCH_LEN_ANYWHERE)
+    (len > PORTABLE_BATCH_LEN_MAX)
         .then(|| (level, format!("has a batch of {len} bytes: {BATCH_LIMITS}")))
 }

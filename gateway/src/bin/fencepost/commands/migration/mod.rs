@@ -33,7 +33,7 @@ fn timeout_as_unreachable(failure: Failure) -> Failure {
 /// Maps the error of a check that could not be completed. Exit code 1 is reserved for findings.
 fn incomplete(failure: Failure) -> Failure {
     match failure {
-        Failure::Refused(why) => Failure::Inconclusive(why),
+        Failure::Rejected(why) => Failure::Inconclusive(why),
         other => timeout_as_unreachable(other),
     }
 }
@@ -52,7 +52,7 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// `count` with its noun, such as `1 record`.
-fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+fn pluralize(count: impl std::fmt::Display, noun: &str) -> String {
     let count = count.to_string();
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }

@@ -6,7 +6,7 @@ use gateway::config::TopicRules;
 use gateway::import::CONFIGS;
 use gateway::topic_config::{self, keys};
 
-use crate::client::configs::{self, Described, Source};
+use crate::client::configs::{self, ConfigMap, Source};
 
 pub(super) type Configs = BTreeMap<String, String>;
 
@@ -21,12 +21,13 @@ const RETENTION: [&str; 5] = [
     "delete.retention.ms",
     "min.compaction.lag.ms",
 ];
-const TIME_LIMITS: [&str; 2] = [
+const TIMESTAMP_LIMITS: [&str; 2] = [
     "message.timestamp.after.max.ms",
     "message.timestamp.before.max.ms",
 ];
-/// Kafka before 4.0 applies it where one of [`TIME_LIMITS`] is unlimited or does not exist yet.
-const OLD_TIME_LIMIT: &str = "message.timestamp.difference.max.ms";
+/// Kafka before 4.0 applies it where one of [`TIMESTAMP_LIMITS`] is unlimited or does not exist
+/// yet.
+const LEGACY_TIMESTAMP_LIMIT: &str = "message.timestamp.difference.max.ms";
 
 /// The configs that a mirror gets.
 #[derive(Debug, Default)]
@@ -39,13 +40,13 @@ pub(super) struct Portable {
 }
 
 /// The value of a config, as Fencepost expresses it.
-pub(super) fn value<'a>(source: &'a Described, key: &str) -> Option<&'a str> {
+pub(super) fn value<'a>(source: &'a ConfigMap, key: &str) -> Option<&'a str> {
     match (key, configs::value(source, key)) {
         // Redpanda's values for "keep forever".
         ("cleanup.policy", Some("none")) => Some(""),
         ("delete.retention.ms", Some(ms)) if ms.starts_with('-') => Some(UNLIMITED),
-        (_, None | Some(UNLIMITED)) if TIME_LIMITS.contains(&key) => {
-            configs::value(source, OLD_TIME_LIMIT).or(Some(UNLIMITED))
+        (_, None | Some(UNLIMITED)) if TIMESTAMP_LIMITS.contains(&key) => {
+            configs::value(source, LEGACY_TIMESTAMP_LIMIT).or(Some(UNLIMITED))
         }
         (_, value) => value,
     }
@@ -53,16 +54,16 @@ pub(super) fn value<'a>(source: &'a Described, key: &str) -> Option<&'a str> {
 
 /// Values that have an effect are copied even where the source has its default, because the
 /// target's default might delete data.
-pub(super) fn portable(source: &Described) -> Portable {
+pub(super) fn portable(source: &ConfigMap) -> Portable {
     let mut found = Portable::default();
     let is_wanted = |key: &&str| {
         let has_effect = keys::find(key).is_some_and(|it| matches!(it.usage, keys::Use::Rules(_)));
         let is_set = source[*key].source == Source::Topic;
-        let is_derived = *key == OLD_TIME_LIMIT || TIME_LIMITS.contains(key);
+        let is_derived = *key == LEGACY_TIMESTAMP_LIMIT || TIMESTAMP_LIMITS.contains(key);
         (has_effect || is_set) && !is_derived && !CONFIGS.contains(key)
     };
     let listed = source.keys().map(String::as_str).filter(is_wanted);
-    for key in listed.chain(TIME_LIMITS) {
+    for key in listed.chain(TIMESTAMP_LIMITS) {
         let Some(value) = value(source, key) else {
             continue;
         };

@@ -13,15 +13,15 @@ use crate::output::{Failure, Format, Row, printable, render};
 #[derive(Debug, Clone, Args)]
 pub(super) struct Reporting {
     /// Report format
-    #[arg(long, value_enum, default_value_t = Kind::Text)]
-    format: Kind,
+    #[arg(long, value_enum, default_value_t = ReportFormat::Text)]
+    format: ReportFormat,
     /// Write the report to this file, and print it as text
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Kind {
+enum ReportFormat {
     Text,
     Json,
     Junit,
@@ -38,7 +38,7 @@ pub(super) enum Level {
 }
 
 /// A command's label for each [`Level`].
-pub(super) type Words = [&'static str; 4];
+pub(super) type LevelLabels = [&'static str; 4];
 
 #[derive(Debug, Default, Serialize)]
 struct Finding {
@@ -61,16 +61,16 @@ impl Row for Finding {
 #[derive(Debug)]
 pub(super) struct Report {
     title: String,
-    words: Words,
+    labels: LevelLabels,
     /// By level.
     findings: [Vec<Finding>; 4],
 }
 
 impl Report {
-    pub(super) fn new(title: String, words: Words) -> Self {
+    pub(super) fn new(title: String, labels: LevelLabels) -> Self {
         Self {
             title,
-            words,
+            labels,
             findings: Default::default(),
         }
     }
@@ -83,7 +83,7 @@ impl Report {
         detail: impl Into<String>,
     ) {
         self.findings[level as usize].push(Finding {
-            verdict: self.words[level as usize],
+            verdict: self.labels[level as usize],
             subject: subject.into(),
             check,
             detail: detail.into(),
@@ -92,8 +92,8 @@ impl Report {
 
     /// Whether a finding on `subject` is a failure or undecided.
     pub(super) fn has_problem(&self, subject: &str) -> bool {
-        let mut grave = self.findings[..=Level::Unknown as usize].iter().flatten();
-        grave.any(|finding| finding.subject == subject)
+        let mut severe = self.findings[..=Level::Unknown as usize].iter().flatten();
+        severe.any(|finding| finding.subject == subject)
     }
 
     fn count(&self, level: Level) -> usize {
@@ -101,8 +101,8 @@ impl Report {
     }
 
     fn level(&self) -> Level {
-        let mut grave = [Level::Fail, Level::Unknown].into_iter();
-        grave
+        let mut severe = [Level::Fail, Level::Unknown].into_iter();
+        severe
             .find(|level| self.count(*level) > 0)
             .unwrap_or(Level::Pass)
     }
@@ -120,21 +120,21 @@ impl Report {
         let counts = self
             .findings
             .iter()
-            .zip(self.words)
+            .zip(self.labels)
             .filter(|(all, _)| !all.is_empty());
         let counts: Vec<_> = counts
-            .map(|(all, word)| format!("{word}: {}", all.len()))
+            .map(|(all, label)| format!("{label}: {}", all.len()))
             .collect();
         format!(
             "Result: {} ({})",
-            self.words[self.level() as usize],
+            self.labels[self.level() as usize],
             counts.join(", ")
         )
     }
 
     fn json(&self) -> String {
         let findings: Vec<_> = self.all().map(|(_, finding)| finding).collect();
-        let result = self.words[self.level() as usize];
+        let result = self.labels[self.level() as usize];
         format!(
             "{:#}\n",
             json!({"title": self.title, "result": result, "findings": findings})
@@ -216,10 +216,10 @@ impl Reporting {
         let first = first.map(|(_, it)| format!("{}: {}: {}", it.verdict, it.subject, it.detail));
         let (level, summary) = (report.level(), report.summary());
         let formatted = match self.format {
-            Kind::Text => None,
-            Kind::Json => Some(report.json()),
-            Kind::Junit => Some(report.junit()),
-            Kind::Html => Some(report.html()),
+            ReportFormat::Text => None,
+            ReportFormat::Json => Some(report.json()),
+            ReportFormat::Junit => Some(report.junit()),
+            ReportFormat::Html => Some(report.html()),
         };
         let rows: Vec<Finding> = report.findings.into_iter().flatten().collect();
         let text = format!("{}\n{summary}\n", render(&rows, Format::Table)?);
@@ -228,8 +228,8 @@ impl Reporting {
             None => formatted.unwrap_or(text),
         };
         match (level, first) {
-            (Level::Fail, Some(first)) => Err(Failure::Refused(first).after(output)),
-            (Level::Unknown, Some(first)) => Err(Failure::Inconclusive(first).after(output)),
+            (Level::Fail, Some(first)) => Err(Failure::Rejected(first).with_output(output)),
+            (Level::Unknown, Some(first)) => Err(Failure::Inconclusive(first).with_output(output)),
             _ => Ok(output),
         }
     }
@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stay_text() {
+    fn html_and_junit_reports_escape_names() {
         let hostile = "<script>\"&\u{1b}[2J\u{ffff}";
         let mut report = Report::new(hostile.to_owned(), ["bad", "unknown", "note", "good"]);
         report.add(Level::Pass, "a", "records", hostile);

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use clap::Args;
 use regex_automata::meta::Regex;
 
-use crate::client::groups::{self, Committed, Listed};
+use crate::client::groups::{self, Committed, GroupListing};
 use crate::client::remote::Remote;
-use crate::client::topics::{Cluster, Place};
+use crate::client::topics::{Cluster, PartitionId};
 use crate::output::Failure;
 
 #[derive(Debug, Clone, Args)]
@@ -64,19 +64,19 @@ impl Patterns {
 }
 
 /// A group's offsets on the selected topics.
-pub(super) type Group = Result<BTreeMap<Place, Committed>, Failure>;
+pub(super) type GroupOffsets = Result<BTreeMap<PartitionId, Committed>, Failure>;
 
 impl Selection {
     /// The topics that match now.
-    pub(super) fn matching(&self, cluster: &Cluster) -> Vec<String> {
+    pub(super) fn matching_topics(&self, cluster: &Cluster) -> Vec<String> {
         let wanted = |name: &&String| self.topics.as_ref().is_none_or(|it| it.matches(name));
         let names = cluster.topics.keys().filter(|name| !name.starts_with("__"));
         names.filter(wanted).cloned().collect()
     }
 
     /// The matching topics. Fails if a topic or group pattern matches nothing.
-    pub(super) async fn checked(&self, remote: &mut Remote) -> Result<Vec<String>, Failure> {
-        let topics = self.matching(&remote.cluster);
+    pub(super) async fn checked_topics(&self, remote: &mut Remote) -> Result<Vec<String>, Failure> {
+        let topics = self.matching_topics(&remote.cluster);
         if let Some(patterns) = &self.topics {
             patterns.check("topic", &Vec::from_iter(&topics))?;
         }
@@ -89,8 +89,11 @@ impl Selection {
     }
 
     /// The matching topics. Fails if there are none, or if a pattern matches nothing.
-    pub(super) async fn required(&self, remote: &mut Remote) -> Result<Vec<String>, Failure> {
-        let topics = self.checked(remote).await?;
+    pub(super) async fn required_topics(
+        &self,
+        remote: &mut Remote,
+    ) -> Result<Vec<String>, Failure> {
+        let topics = self.checked_topics(remote).await?;
         if topics.is_empty() {
             return Err(Failure::Usage(
                 "there is no topic that this client may see".to_owned(),
@@ -116,7 +119,7 @@ impl Selection {
         remote: &mut Remote,
         topics: &[String],
         stable: bool,
-    ) -> Result<BTreeMap<String, Group>, Failure> {
+    ) -> Result<BTreeMap<String, GroupOffsets>, Failure> {
         let mut found = BTreeMap::new();
         for listed in list(remote).await? {
             let name = listed.group.clone();
@@ -124,11 +127,12 @@ impl Selection {
                 continue;
             }
             let read =
-                remote.persist(async |client| groups::committed(client, &name, stable).await);
+                remote.with_retries(async |client| groups::committed(client, &name, stable).await);
             let mut offsets = read.await;
             match &mut offsets {
-                Ok(offsets) => offsets.retain(|place, _| topics.binary_search(&place.0).is_ok()),
-                Err(failure) if failure.is_of_the_connection() => return Err(failure.clone()),
+                Ok(offsets) => offsets
+                    .retain(|topic_partition, _| topics.binary_search(&topic_partition.0).is_ok()),
+                Err(failure) if failure.is_connection_error() => return Err(failure.clone()),
                 Err(_) => {}
             }
             if !offsets.as_ref().is_ok_and(BTreeMap::is_empty) {
@@ -139,9 +143,9 @@ impl Selection {
     }
 }
 
-pub(super) async fn list(remote: &mut Remote) -> Result<Vec<Listed>, Failure> {
+pub(super) async fn list(remote: &mut Remote) -> Result<Vec<GroupListing>, Failure> {
     remote
-        .persist(async |client| groups::list(client, &[], &[]).await)
+        .with_retries(async |client| groups::list(client, &[], &[]).await)
         .await
 }
 

@@ -13,7 +13,7 @@ pub(crate) type Header = (Vec<u8>, Option<Vec<u8>>);
 
 /// Records accumulated for one batch.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Pending {
+pub(crate) struct BatchBuilder {
     records: BytesMut,
     scratch: BytesMut,
     /// How many records there are.
@@ -34,7 +34,7 @@ pub(crate) struct Producer {
     pub(crate) is_transactional: bool,
 }
 
-impl Pending {
+impl BatchBuilder {
     /// Bytes of the records.
     pub(super) fn len(&self) -> usize {
         self.records.len()
@@ -72,7 +72,7 @@ impl Pending {
     }
 
     /// The batch as it is sent.
-    pub(crate) fn batch(&self, producer: Producer, sequence: Sequence) -> Batch {
+    pub(crate) fn build(&self, producer: Producer, sequence: Sequence) -> Batch {
         let attributes = if producer.is_transactional {
             ATTRIBUTE_TRANSACTIONAL
         } else {
@@ -101,7 +101,7 @@ impl Pending {
         if self.count < 2 {
             return None;
         }
-        let batch = self.batch(producer, Sequence(0));
+        let batch = self.build(producer, Sequence(0));
         let records = Records::new(batch.header(), &self.records).ok()?;
         let (mut one, mut two) = (Self::default(), Self::default());
         for (number, record) in (self.first..).zip(records) {
@@ -184,7 +184,7 @@ mod tests {
 
     use super::*;
 
-    const NOBODY: Producer = Producer {
+    const PRODUCER: Producer = Producer {
         id: ProducerId(7),
         epoch: ProducerEpoch(1),
         is_transactional: false,
@@ -192,7 +192,7 @@ mod tests {
 
     /// The test vectors come from Kafka's own murmur2 test.
     #[test]
-    fn keys_are_hashed_as_kafka_does() {
+    fn murmur2_matches_kafka() {
         for (key, expected) in [
             ("21", -973_932_308_i32),
             ("foobar", -790_332_482),
@@ -209,24 +209,24 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_holds_what_was_pushed_and_so_do_its_halves() {
+    fn batch_and_its_halves_keep_all_records() {
         let headers = [(b"h".to_vec(), Some(b"v".to_vec())), (b"n".to_vec(), None)];
-        let mut pending = Pending::default();
+        let mut pending = BatchBuilder::default();
         for number in 10..13_u64 {
             let value = vec![b'x'; usize::try_from(number).unwrap() * 20];
             let timestamp = 1_000 - i64::try_from(number).unwrap();
             pending.push(number, timestamp, (None, Some(&value)), &headers);
         }
-        let batch = pending.batch(NOBODY, Sequence(5));
+        let batch = pending.build(PRODUCER, Sequence(5));
         let batch = Batch::parse(batch.bytes().clone()).unwrap();
         assert_eq!(batch.header().max_timestamp, 990);
-        let (one, two) = pending.halves(NOBODY).unwrap();
+        let (one, two) = pending.halves(PRODUCER).unwrap();
         assert_eq!((one.first, one.last, one.count), (10, 10, 1));
         assert_eq!((two.first, two.last, two.count), (11, 12, 2));
-        assert!(one.halves(NOBODY).is_none());
+        assert!(one.halves(PRODUCER).is_none());
         let mut seen = Vec::new();
         for half in [&one, &two] {
-            let batch = half.batch(NOBODY, Sequence(0));
+            let batch = half.build(PRODUCER, Sequence(0));
             let body: Bytes = batch.bytes().slice(store_adapter::batch::HEADER_LEN..);
             for record in Records::new(batch.header(), &body).unwrap() {
                 let record = record.unwrap();

@@ -12,18 +12,18 @@ use tokio::sync::mpsc;
 const READ_LEN: usize = 64 << 10;
 /// Maximum size of a record, in bytes.
 const RECORD_LEN_MAX: usize = 32 << 20;
-/// Maximum number of queued [`Part`]s.
-const WAITING: usize = 4;
+/// Maximum number of queued [`Chunk`]s.
+const QUEUE_LEN: usize = 4;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// A chunk of consecutive input records, or an input error.
-pub(super) type Part = Result<Vec<Bytes>, String>;
+pub(super) type Chunk = Result<Vec<Bytes>, String>;
 
 /// A handle to the reader thread.
 #[derive(Debug)]
 pub(super) struct Input {
-    parts: mpsc::Receiver<Part>,
+    chunks: mpsc::Receiver<Chunk>,
     shared: Arc<Shared>,
 }
 
@@ -31,28 +31,28 @@ pub(super) struct Input {
 struct Shared {
     stop: AtomicBool,
     /// Whether the reader holds data that it has not queued yet.
-    holds: AtomicBool,
+    has_unqueued: AtomicBool,
 }
 
 impl Input {
     /// Starts reading `source`. A record ends at `delimiter` or at the end of the input.
     pub(super) fn begin(env: &Env, source: Box<dyn Read + Send>, delimiter: Vec<u8>) -> Self {
-        let (sender, parts) = mpsc::channel(WAITING);
+        let (sender, chunks) = mpsc::channel(QUEUE_LEN);
         let shared = Arc::new(Shared::default());
         let task = Box::pin(read(source, delimiter, sender, Arc::clone(&shared)));
         // Not awaited: it may be in the middle of a read that never ends.
         drop(env.runtime.spawn_io("input", task));
-        Self { parts, shared }
+        Self { chunks, shared }
     }
 
     /// The next part; `None` at the end.
-    pub(super) async fn next(&mut self) -> Option<Part> {
-        self.parts.recv().await
+    pub(super) async fn next(&mut self) -> Option<Chunk> {
+        self.chunks.recv().await
     }
 
     /// The next part, if one has been read already.
-    pub(super) fn ready(&mut self) -> Option<Part> {
-        self.parts.try_recv().ok()
+    pub(super) fn try_next(&mut self) -> Option<Chunk> {
+        self.chunks.try_recv().ok()
     }
 
     /// Stops reading. Records already read remain available.
@@ -61,11 +61,11 @@ impl Input {
     }
 
     /// The next remaining part after [`Input::stop`].
-    pub(super) async fn rest(&mut self) -> Option<Part> {
-        match self.ready() {
-            Some(part) => Some(part),
+    pub(super) async fn next_remaining(&mut self) -> Option<Chunk> {
+        match self.try_next() {
+            Some(chunk) => Some(chunk),
             // The reader is about to queue its last part.
-            None if self.shared.holds.load(Ordering::SeqCst) => self.next().await,
+            None if self.shared.has_unqueued.load(Ordering::SeqCst) => self.next().await,
             None => None,
         }
     }
@@ -74,27 +74,27 @@ impl Input {
 async fn read(
     mut source: Box<dyn Read + Send>,
     delimiter: Vec<u8>,
-    sender: mpsc::Sender<Part>,
+    sender: mpsc::Sender<Chunk>,
     shared: Arc<Shared>,
 ) {
     let mut splitter = Splitter::new(delimiter);
     let mut buffer = vec![0; READ_LEN];
     while !shared.stop.load(Ordering::SeqCst) {
-        let part = match source.read(&mut buffer) {
+        let chunk = match source.read(&mut buffer) {
             Ok(0) => break,
             Ok(len) => {
-                shared.holds.store(true, Ordering::SeqCst);
+                shared.has_unqueued.store(true, Ordering::SeqCst);
                 splitter.push(buffer.get(..len).unwrap_or_default())
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => Err(format!("failed to read the input: {error}")),
         };
-        let failed = part.is_err();
-        let is_empty = part.as_ref().is_ok_and(Vec::is_empty);
-        if !is_empty && sender.send(part).await.is_err() || failed {
+        let failed = chunk.is_err();
+        let is_empty = chunk.as_ref().is_ok_and(Vec::is_empty);
+        if !is_empty && sender.send(chunk).await.is_err() || failed {
             return;
         }
-        shared.holds.store(false, Ordering::SeqCst);
+        shared.has_unqueued.store(false, Ordering::SeqCst);
     }
     if !shared.stop.load(Ordering::SeqCst)
         && let Some(last) = splitter.finish()
@@ -127,7 +127,7 @@ impl Splitter {
     }
 
     /// The records that `bytes` completes.
-    fn push(&mut self, bytes: &[u8]) -> Part {
+    fn push(&mut self, bytes: &[u8]) -> Chunk {
         self.rest.extend_from_slice(bytes);
         if self.at_start && self.rest.starts_with(BYTE_ORDER_MARK) {
             self.rest.advance(BYTE_ORDER_MARK.len());
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn records_end_where_the_delimiter_is_however_the_input_is_cut() {
+    fn splitting_is_independent_of_read_boundaries() {
         let text = b"a||bb|c||||last|";
         let expected: [&[u8]; 4] = [b"a", b"bb|c", b"", b"last|"];
         for cut in 0..text.len() {
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_without_end_is_refused() {
+    fn oversized_record_is_rejected() {
         let mut splitter = Splitter::new(b"\n".to_vec());
         let piece = vec![b'x'; RECORD_LEN_MAX / 2];
         assert!(splitter.push(&piece).is_ok());

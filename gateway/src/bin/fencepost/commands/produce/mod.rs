@@ -19,19 +19,19 @@ use serde::Serialize;
 use store_adapter::runtime::Env;
 
 use crate::client::topics::Cluster;
-use crate::client::{Client, Connect, RETRY_PAUSE, passes};
+use crate::client::{Client, Connect, RETRY_BACKOFF, is_retriable};
 use crate::output::bytes::Delimiter;
 use crate::output::{Failure, Format, Row, check, help, or_dash, render};
 use crate::signals::Signals;
-use batch::{Header, Pending, partition_of};
+use batch::{BatchBuilder, Header, partition_of};
 use input::Input;
-use sender::{Acked, Sender, Unacked};
+use sender::{Acked, SendError, Sender};
 use session::Session;
 
 /// Batch size in bytes that triggers a send. It is below every broker's default limit.
 const BATCH_LEN: usize = 512 << 10;
 /// Maximum number of queued input chunks to add to one send.
-const PARTS_TOGETHER: usize = 8;
+const CHUNKS_PER_SEND: usize = 8;
 /// Pending bytes across all partitions that trigger a send.
 const PENDING_LEN: usize = 4 << 20;
 
@@ -134,7 +134,7 @@ impl Produce {
             return help::<Written>();
         }
         let signals = Signals::new()
-            .map_err(|error| Failure::Refused(format!("failed to handle signals: {error}")))?;
+            .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
         let source: Box<dyn Read + Send> = match &self.file {
             None => Box::new(io::stdin()),
             Some(path) => {
@@ -146,7 +146,7 @@ impl Produce {
         };
         let client = &mut Client::new(&self.connect);
         let cluster = self.cluster(client).await?;
-        client.remember(cluster.brokers.values());
+        client.add_bootstrap(cluster.brokers.values());
         let partitions = self.partitions(&cluster)?;
         let id = self.txn.as_deref().map(|id| (id, self.txn_timeout));
         let session = Session::begin(client, &self.topic, id).await?;
@@ -162,16 +162,16 @@ impl Produce {
             args: &self,
         };
         let mut input = Input::begin(&env, source, delimiter);
-        let outcome = run.all(client, &mut input, signals).await;
+        let outcome = run.send_all(client, &mut input, signals).await;
         run.finish(client, outcome).await
     }
 
     /// Fetches the topic's metadata, which creates a missing topic if the cluster allows that.
     async fn cluster(&self, client: &mut Client) -> Result<Cluster, Failure> {
         let topic = [self.topic.clone()];
-        let late = client.monotonic() + client.patience();
+        let deadline = client.monotonic() + client.timeout();
         loop {
-            let cluster = Cluster::look(client, Some(&topic), true).await?;
+            let cluster = Cluster::load(client, Some(&topic), true).await?;
             let code = cluster
                 .topics
                 .get(&self.topic)
@@ -180,16 +180,16 @@ impl Produce {
             if code == 0 && !leaders.is_empty() && leaders.len() == cluster.partitions.len() {
                 return Ok(cluster);
             }
-            if client.monotonic() >= late || code != 0 && !passes(code) {
+            if client.monotonic() >= deadline || code != 0 && !is_retriable(code) {
                 check(code, || format!("topic {}", self.topic))?;
                 if leaders.is_empty() {
                     let topic = &self.topic;
                     let why = format!("topic {topic}: no partition has a leader");
-                    return Err(Failure::Refused(why));
+                    return Err(Failure::Rejected(why));
                 }
                 return Ok(cluster);
             }
-            client.pause(RETRY_PAUSE).await;
+            client.sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -198,13 +198,13 @@ impl Produce {
         if let Some(partition) = self.partition {
             cluster.leader(&(self.topic.clone(), partition))?;
         }
-        let led = cluster
+        let available = cluster
             .leaders()
             .into_keys()
             .map(|(_, partition)| partition);
         Ok(Partitions {
-            all: u32::try_from(cluster.partitions.len()).unwrap_or(u32::MAX),
-            led: led.collect(),
+            count: u32::try_from(cluster.partitions.len()).unwrap_or(u32::MAX),
+            available: available.collect(),
         })
     }
 }
@@ -213,14 +213,14 @@ impl Produce {
 #[derive(Debug)]
 struct Partitions {
     /// How many there are.
-    all: u32,
+    count: u32,
     /// Those that have a leader.
-    led: Vec<i32>,
+    available: Vec<i32>,
 }
 
 /// Why the input was not written to its end.
-enum Broken {
-    Unacked(Unacked),
+enum RunError {
+    Unacked(SendError),
     Input(String),
     /// A signal arrived. The records read before it were written.
     Interrupted,
@@ -229,7 +229,7 @@ enum Broken {
 struct Run<'a> {
     args: &'a Produce,
     sender: Sender,
-    pending: BTreeMap<i32, Pending>,
+    pending: BTreeMap<i32, BatchBuilder>,
     partitions: Partitions,
     /// Selects the partition for records without a key, until the next send.
     sticky: usize,
@@ -239,16 +239,16 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Sends the whole input.
-    async fn all(
+    async fn send_all(
         &mut self,
         client: &mut Client,
         input: &mut Input,
         mut signals: Signals,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), RunError> {
         let mut is_interrupted = false;
-        while !self.is_enough() {
-            let part = if is_interrupted {
-                input.rest().await
+        while !self.reached_count() {
+            let chunk = if is_interrupted {
+                input.next_remaining().await
             } else {
                 tokio::select! {
                     biased;
@@ -260,48 +260,52 @@ impl Run<'_> {
                     part = input.next() => part,
                 }
             };
-            let Some(part) = part else { break };
-            self.take(client, part).await?;
+            let Some(chunk) = chunk else { break };
+            self.append_chunk(client, chunk).await?;
             // Add the input that has arrived meanwhile to the same send.
-            for _ in 0..PARTS_TOGETHER {
-                let Some(part) = input.ready() else { break };
-                self.take(client, part).await?;
+            for _ in 0..CHUNKS_PER_SEND {
+                let Some(chunk) = input.try_next() else { break };
+                self.append_chunk(client, chunk).await?;
             }
             self.send(client).await?;
         }
         self.send(client).await?;
         if is_interrupted {
-            return Err(Broken::Interrupted);
+            return Err(RunError::Interrupted);
         }
         Ok(())
     }
 
-    fn is_enough(&self) -> bool {
+    fn reached_count(&self) -> bool {
         self.args.count.is_some_and(|count| self.number >= count)
     }
 
-    async fn take(&mut self, client: &mut Client, part: input::Part) -> Result<(), Broken> {
-        let lines = match part {
+    async fn append_chunk(
+        &mut self,
+        client: &mut Client,
+        chunk: input::Chunk,
+    ) -> Result<(), RunError> {
+        let lines = match chunk {
             Ok(lines) => lines,
             Err(why) => {
                 // The records before the input error are valid.
                 self.send(client).await?;
-                return Err(Broken::Input(why));
+                return Err(RunError::Input(why));
             }
         };
         for line in lines {
-            if self.is_enough() {
+            if self.reached_count() {
                 break;
             }
-            self.put(client, &line).await?;
+            self.append_record(client, &line).await?;
         }
         Ok(())
     }
 
-    async fn put(&mut self, client: &mut Client, line: &Bytes) -> Result<(), Broken> {
+    async fn append_record(&mut self, client: &mut Client, line: &Bytes) -> Result<(), RunError> {
         let args = self.args;
         let (key, value) = match &args.key_delimiter {
-            Some(Delimiter(between)) => split(line, between),
+            Some(Delimiter(delimiter)) => split(line, delimiter),
             None => (None, &line[..]),
         };
         let key = key.or(args.key.as_deref().map(str::as_bytes));
@@ -313,7 +317,7 @@ impl Run<'_> {
             .pending
             .get(&partition)
             .is_some_and(|batch| batch.len() > 0 && batch.len() + line.len() > BATCH_LEN);
-        let total: usize = self.pending.values().map(Pending::len).sum();
+        let total: usize = self.pending.values().map(BatchBuilder::len).sum();
         if full || total > PENDING_LEN {
             self.send(client).await?;
         }
@@ -328,74 +332,76 @@ impl Run<'_> {
             return partition;
         }
         if let Some(key) = key {
-            let partition = partition_of(key, self.partitions.all);
+            let partition = partition_of(key, self.partitions.count);
             return i32::try_from(partition).unwrap_or(0);
         }
-        let led = &self.partitions.led;
-        let at = self.sticky % led.len().max(1);
-        led.get(at).copied().unwrap_or(0)
+        let available = &self.partitions.available;
+        let at = self.sticky % available.len().max(1);
+        available.get(at).copied().unwrap_or(0)
     }
 
-    async fn send(&mut self, client: &mut Client) -> Result<(), Broken> {
+    async fn send(&mut self, client: &mut Client) -> Result<(), RunError> {
         let pending = std::mem::take(&mut self.pending);
         if pending.is_empty() {
             return Ok(());
         }
         self.sticky = self.sticky.wrapping_add(1);
         let sent = self.sender.send(client, pending).await;
-        sent.map_err(Broken::Unacked)
+        sent.map_err(RunError::Unacked)
     }
 
     /// Ends the transaction and reports the written records.
     async fn finish(
         mut self,
         client: &mut Client,
-        outcome: Result<(), Broken>,
+        outcome: Result<(), RunError>,
     ) -> Result<String, Failure> {
-        let broken = match outcome {
+        let error = match outcome {
             Ok(()) => {
                 let committed = self.sender.end(client, true).await;
                 return match committed {
-                    Ok(()) => self.written(),
-                    Err(why) => Err(reworded(&why, format!("{why}; {COMMIT_UNSURE}"))),
+                    Ok(()) => self.summary(),
+                    Err(why) => Err(with_message(&why, format!("{why}; {COMMIT_UNKNOWN_HINT}"))),
                 };
             }
-            Err(Broken::Interrupted) if self.args.txn.is_none() => return self.written(),
-            Err(broken) => broken,
+            Err(RunError::Interrupted) if self.args.txn.is_none() => return self.summary(),
+            Err(error) => error,
         };
         let acked = self.sender.total();
-        let (failure, said) = match broken {
-            Broken::Unacked(unacked) => {
+        let (failure, message) = match error {
+            RunError::Unacked(unacked) => {
                 let written = if unacked.is_certain {
                     "was not written"
                 } else {
                     "may have been written"
                 };
                 let record = unacked.record;
-                let said = format!(
+                let message = format!(
                     "{}; record {record} {written}; records acknowledged: {acked}",
                     unacked.why
                 );
-                (unacked.why, said)
+                (unacked.why, message)
             }
-            Broken::Input(why) => {
-                let said = format!("{why}; earlier records acknowledged: {acked}");
-                (Failure::Usage(String::new()), said)
+            RunError::Input(why) => {
+                let message = format!("{why}; earlier records acknowledged: {acked}");
+                (Failure::Usage(String::new()), message)
             }
-            Broken::Interrupted => (Failure::Refused(String::new()), "interrupted".to_owned()),
+            RunError::Interrupted => (Failure::Rejected(String::new()), "interrupted".to_owned()),
         };
         if self.args.txn.is_none() {
-            let failure = reworded(&failure, said);
-            return Err(failure.after(self.written()?));
+            let failure = with_message(&failure, message);
+            return Err(failure.with_output(self.summary()?));
         }
-        let said = match self.sender.end(client, false).await {
-            Ok(()) => format!("{said}; the transaction was aborted"),
-            Err(why) => format!("{said}; abort failed, leaving the transaction to time out: {why}"),
+        let message = match self.sender.end(client, false).await {
+            Ok(()) => format!("{message}; the transaction was aborted"),
+            Err(why) => {
+                format!("{message}; abort failed, leaving the transaction to time out: {why}")
+            }
         };
-        Err(reworded(&failure, said))
+        Err(with_message(&failure, message))
     }
 
-    fn written(&self) -> Result<String, Failure> {
+    fn summary(&self) -> Result<String, Failure> {
         if self.args.quiet {
             return Ok(String::new());
         }
@@ -418,29 +424,31 @@ impl Run<'_> {
     }
 }
 
-const COMMIT_UNSURE: &str =
+const COMMIT_UNKNOWN_HINT: &str =
     "the outcome of the transaction is unknown; check with `fencepost txn describe`";
 
 /// The same kind of failure with a different message.
-fn reworded(failure: &Failure, words: String) -> Failure {
+fn with_message(failure: &Failure, message: String) -> Failure {
     match failure {
-        Failure::Usage(_) => Failure::Usage(words),
-        Failure::Unreachable(_) => Failure::Unreachable(words),
-        Failure::Inconclusive(_) => Failure::Inconclusive(words),
-        Failure::TimedOut(_) => Failure::TimedOut(words),
-        Failure::Refused(_) | Failure::Report(_) | Failure::Partly { .. } => {
-            Failure::Refused(words)
+        Failure::Usage(_) => Failure::Usage(message),
+        Failure::Unreachable(_) => Failure::Unreachable(message),
+        Failure::Inconclusive(_) => Failure::Inconclusive(message),
+        Failure::TimedOut(_) => Failure::TimedOut(message),
+        Failure::Rejected(_) | Failure::Report(_) | Failure::WithOutput { .. } => {
+            Failure::Rejected(message)
         }
     }
 }
 
 /// Key and value of a line; one without a delimiter has no key.
-fn split<'a>(line: &'a [u8], between: &[u8]) -> (Option<&'a [u8]>, &'a [u8]) {
-    let found = line.windows(between.len()).position(|part| part == between);
+fn split<'a>(line: &'a [u8], delimiter: &[u8]) -> (Option<&'a [u8]>, &'a [u8]) {
+    let found = line
+        .windows(delimiter.len())
+        .position(|part| part == delimiter);
     match found {
         Some(at) => {
             let (key, rest) = line.split_at(at);
-            (Some(key), rest.get(between.len()..).unwrap_or_default())
+            (Some(key), rest.get(delimiter.len()..).unwrap_or_default())
         }
         None => (None, line),
     }

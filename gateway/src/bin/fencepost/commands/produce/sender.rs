@@ -9,24 +9,24 @@ use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{ProduceRequest, TopicName, TransactionalId};
 use store_adapter::ids::Sequence;
 
-use super::batch::Pending;
+use super::batch::BatchBuilder;
 use super::session::Session;
-use crate::client::topics::{Cluster, text};
-use crate::client::{Client, RETRY_PAUSE, passes};
-use crate::output::{Failure, check_said};
+use crate::client::topics::{Cluster, str_bytes};
+use crate::client::{Client, RETRY_BACKOFF, is_retriable};
+use crate::output::{Failure, check_with_message};
 
 /// The last Produce version before transaction protocol 2. It still identifies topics by name.
-const BY_NAME: i16 = 11;
+const PRODUCE_VERSION_MAX: i16 = 11;
 /// `acks=all`.
-const ALL: i16 = -1;
+const ACKS_ALL: i16 = -1;
 /// The batch exceeds the broker's size limit, so it is split and retried.
-const TOO_LARGE: i16 = 10;
+const MESSAGE_TOO_LARGE: i16 = 10;
 /// The batch was already written, but its offset is unknown.
-const DUPLICATE: i16 = 46;
+const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 /// The only rejections that leave the outcome of an earlier attempt unknown:
 /// `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_PRODUCER_EPOCH`, `INVALID_PRODUCER_ID_MAPPING`,
 /// `UNKNOWN_PRODUCER_ID` and `PRODUCER_FENCED`.
-const UNSURE: [i16; 5] = [45, 47, 49, 59, 90];
+const AMBIGUOUS_ERRORS: [i16; 5] = [45, 47, 49, 59, 90];
 
 /// The acknowledged records of one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub(super) struct Acked {
 
 /// A failed send, and how far it got.
 #[derive(Debug)]
-pub(crate) struct Unacked {
+pub(crate) struct SendError {
     pub(crate) why: Failure,
     /// Number of the first record that was not acknowledged.
     pub(super) record: u64,
@@ -58,10 +58,10 @@ pub(crate) struct Sender {
 }
 
 /// The outcome of sending a batch: acknowledged, split in half, or to be retried.
-enum Verdict {
+enum BatchOutcome {
     Acked,
-    Halved,
-    Again(Failure),
+    Split,
+    Retry(Failure),
 }
 
 impl Sender {
@@ -95,11 +95,11 @@ impl Sender {
     pub(crate) async fn send(
         &mut self,
         client: &mut Client,
-        batches: BTreeMap<i32, Pending>,
-    ) -> Result<(), Unacked> {
+        batches: BTreeMap<i32, BatchBuilder>,
+    ) -> Result<(), SendError> {
         let firsts = batches.values().map(|batch| batch.first);
         let first = firsts.min().unwrap_or_default();
-        let unsent = |why| Unacked {
+        let unsent = |why| SendError {
             why,
             record: first,
             is_certain: true,
@@ -107,116 +107,120 @@ impl Sender {
         let partitions = batches.keys().copied();
         self.session.add(client, partitions).await.map_err(unsent)?;
         let batches = batches.into_iter();
-        let mut queues: BTreeMap<i32, VecDeque<Pending>> = batches
+        let mut queues: BTreeMap<i32, VecDeque<BatchBuilder>> = batches
             .map(|(partition, batch)| (partition, VecDeque::from([batch])))
             .collect();
-        let mut good = client.monotonic();
+        let mut last_success = client.monotonic();
         // Whether any attempt had an unknown outcome.
-        let mut is_unsure = false;
+        let mut maybe_written = false;
         while !queues.is_empty() {
-            let tried = self.round(client, &mut queues, &mut is_unsure).await;
+            let tried = self
+                .send_once(client, &mut queues, &mut maybe_written)
+                .await;
             let why = match tried {
                 Ok(None) => {
-                    good = client.monotonic();
+                    last_success = client.monotonic();
                     continue;
                 }
                 Ok(Some(why)) => why,
                 Err(unacked) => return Err(unacked),
             };
-            if client.monotonic().saturating_sub(good) >= client.retry_time() {
-                return Err(Unacked {
+            if client.monotonic().saturating_sub(last_success) >= client.retry_timeout() {
+                return Err(SendError {
                     why,
-                    record: first_of(&queues),
-                    is_certain: !is_unsure,
+                    record: first_unacked(&queues),
+                    is_certain: !maybe_written,
                 });
             }
-            self.look_again(client).await;
+            self.refresh_metadata(client).await;
         }
         Ok(())
     }
 
-    async fn look_again(&mut self, client: &mut Client) {
-        client.pause(RETRY_PAUSE).await;
+    async fn refresh_metadata(&mut self, client: &mut Client) {
+        client.sleep(RETRY_BACKOFF).await;
         let topic = [self.topic.clone()];
         // If the metadata refresh fails, the next attempt reports the problem.
-        if let Ok(found) = Cluster::look(client, Some(&topic), false).await
+        if let Ok(found) = Cluster::load(client, Some(&topic), false).await
             && !found.partitions.is_empty()
         {
-            client.remember(found.brokers.values());
+            client.add_bootstrap(found.brokers.values());
             self.cluster = found;
         }
     }
 
     /// Sends the first queued batch of each partition once. Returns the error if a retry is needed.
-    async fn round(
+    async fn send_once(
         &mut self,
         client: &mut Client,
-        queues: &mut BTreeMap<i32, VecDeque<Pending>>,
-        is_unsure: &mut bool,
-    ) -> Result<Option<Failure>, Unacked> {
+        queues: &mut BTreeMap<i32, VecDeque<BatchBuilder>>,
+        maybe_written: &mut bool,
+    ) -> Result<Option<Failure>, SendError> {
         let mut by_leader: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        let mut again = None;
+        let mut retry_error = None;
         for partition in queues.keys() {
             match self.cluster.leader(&(self.topic.clone(), *partition)) {
                 Ok(leader) => by_leader
                     .entry(leader.to_owned())
                     .or_default()
                     .push(*partition),
-                Err(failure) => again = Some(failure),
+                Err(failure) => retry_error = Some(failure),
             }
         }
         for (leader, partitions) in by_leader {
-            let request = self.request(&partitions, queues, client.patience());
-            let answer = client.call_upto(Some(&leader), BY_NAME, |_| request).await;
-            let answer = match answer {
-                Ok(answer) => answer,
+            let request = self.request(&partitions, queues, client.timeout());
+            let response = client
+                .call_upto(Some(&leader), PRODUCE_VERSION_MAX, |_| request)
+                .await;
+            let response = match response {
+                Ok(response) => response,
                 Err(failure @ (Failure::Unreachable(_) | Failure::TimedOut(_))) => {
-                    *is_unsure = true;
-                    again = Some(failure);
+                    *maybe_written = true;
+                    retry_error = Some(failure);
                     continue;
                 }
                 Err(why) => {
-                    let record = first_of(queues);
-                    let is_certain = !*is_unsure;
-                    return Err(Unacked {
+                    let record = first_unacked(queues);
+                    let is_certain = !*maybe_written;
+                    return Err(SendError {
                         why,
                         record,
                         is_certain,
                     });
                 }
             };
-            let topics = answer.responses.iter();
-            let said: Vec<_> = topics
+            let topics = response.responses.iter();
+            let results: Vec<_> = topics
                 .flat_map(|topic| &topic.partition_responses)
                 .collect();
             // Process every partition in the response, even after a rejection.
-            let mut refused: Option<Unacked> = None;
-            for said in &said {
-                match self.judge(said, queues, is_unsure) {
-                    Ok(Verdict::Acked | Verdict::Halved) => {}
-                    Ok(Verdict::Again(failure)) => again = Some(failure),
-                    Err(unacked) => refused = Some(refused.unwrap_or(unacked)),
+            let mut rejection: Option<SendError> = None;
+            for result in &results {
+                match self.handle_response(result, queues, maybe_written) {
+                    Ok(BatchOutcome::Acked | BatchOutcome::Split) => {}
+                    Ok(BatchOutcome::Retry(failure)) => retry_error = Some(failure),
+                    Err(unacked) => rejection = Some(rejection.unwrap_or(unacked)),
                 }
             }
             for index in partitions {
-                if !said.iter().any(|said| said.index == index) {
+                if !results.iter().any(|result| result.index == index) {
                     let (topic, why) = (&self.topic, "is missing from the Produce response");
-                    *is_unsure = true;
-                    again = Some(Failure::Unreachable(format!("{topic}-{index} {why}")));
+                    *maybe_written = true;
+                    retry_error = Some(Failure::Unreachable(format!("{topic}-{index} {why}")));
                 }
             }
             queues.retain(|_, queue| !queue.is_empty());
-            if let Some(refused) = refused {
+            if let Some(rejection) = rejection {
                 let others = queues.values().flatten().map(|batch| batch.first);
-                let record = others.min().unwrap_or(u64::MAX).min(refused.record);
-                return Err(Unacked {
+                let record = others.min().unwrap_or(u64::MAX).min(rejection.record);
+                return Err(SendError {
                     record,
-                    is_certain: refused.is_certain && !*is_unsure,
-                    ..refused
+                    is_certain: rejection.is_certain && !*maybe_written,
+                    ..rejection
                 });
             }
         }
-        Ok(again)
+        Ok(retry_error)
     }
 
     fn sequence(&self, partition: i32) -> Sequence {
@@ -227,73 +231,77 @@ impl Sender {
     fn request(
         &self,
         partitions: &[i32],
-        queues: &BTreeMap<i32, VecDeque<Pending>>,
-        patience: Duration,
+        queues: &BTreeMap<i32, VecDeque<BatchBuilder>>,
+        timeout: Duration,
     ) -> ProduceRequest {
         let partitions = partitions.iter().filter_map(|index| {
             let batch = queues.get(index)?.front()?;
-            let batch = batch.batch(self.session.producer, self.sequence(*index));
+            let batch = batch.build(self.session.producer, self.sequence(*index));
             let data = PartitionProduceData::default()
                 .with_index(*index)
                 .with_records(Some(batch.bytes().clone()));
             Some(data)
         });
         let topic = TopicProduceData::default()
-            .with_name(TopicName(text(&self.topic)))
+            .with_name(TopicName(str_bytes(&self.topic)))
             .with_partition_data(partitions.collect());
         let id = self.session.transactional_id.as_ref();
         ProduceRequest::default()
-            .with_transactional_id(id.map(|id| TransactionalId(text(id))))
-            .with_acks(ALL)
-            .with_timeout_ms(i32::try_from(patience.as_millis()).unwrap_or(i32::MAX))
+            .with_transactional_id(id.map(|id| TransactionalId(str_bytes(id))))
+            .with_acks(ACKS_ALL)
+            .with_timeout_ms(i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX))
             .with_topic_data(vec![topic])
     }
 
-    fn judge(
+    fn handle_response(
         &mut self,
-        said: &PartitionProduceResponse,
-        queues: &mut BTreeMap<i32, VecDeque<Pending>>,
-        is_unsure: &mut bool,
-    ) -> Result<Verdict, Unacked> {
-        let index = said.index;
+        result: &PartitionProduceResponse,
+        queues: &mut BTreeMap<i32, VecDeque<BatchBuilder>>,
+        maybe_written: &mut bool,
+    ) -> Result<BatchOutcome, SendError> {
+        let index = result.index;
         let Some(queue) = queues.get_mut(&index) else {
-            return Ok(Verdict::Acked);
+            return Ok(BatchOutcome::Acked);
         };
         let Some(batch) = queue.front() else {
-            return Ok(Verdict::Acked);
+            return Ok(BatchOutcome::Acked);
         };
-        let code = said.error_code;
-        if code == 0 || code == DUPLICATE {
-            self.acknowledge(index, batch.count, (code == 0).then_some(said.base_offset));
+        let code = result.error_code;
+        if code == 0 || code == DUPLICATE_SEQUENCE_NUMBER {
+            self.acknowledge(
+                index,
+                batch.count,
+                (code == 0).then_some(result.base_offset),
+            );
             queue.pop_front();
-            return Ok(Verdict::Acked);
+            return Ok(BatchOutcome::Acked);
         }
-        if code == TOO_LARGE
+        if code == MESSAGE_TOO_LARGE
             && let Some((one, two)) = batch.halves(self.session.producer)
         {
             queue.pop_front();
             queue.push_front(two);
             queue.push_front(one);
-            return Ok(Verdict::Halved);
+            return Ok(BatchOutcome::Split);
         }
         let topic = &self.topic;
-        let message = said.error_message.as_ref();
-        let checked = check_said(code, message, || match refused(said) {
+        let message = result.error_message.as_ref();
+        let checked = check_with_message(code, message, || match rejected_record(result) {
             Some(at) => format!("{topic}-{index}, record {}", batch.first + at),
             None => format!("{topic}-{index}"),
         });
         let Err(failure) = checked else {
-            return Ok(Verdict::Acked);
+            return Ok(BatchOutcome::Acked);
         };
-        if passes(code) {
+        if is_retriable(code) {
             // Kafka may have written the batch; only a retry will show that.
-            *is_unsure = true;
-            return Ok(Verdict::Again(failure));
+            *maybe_written = true;
+            return Ok(BatchOutcome::Retry(failure));
         }
-        Err(Unacked {
+        Err(SendError {
             record: batch.first,
             why: failure,
-            is_certain: !*is_unsure && !UNSURE.contains(&code),
+            is_certain: !*maybe_written && !AMBIGUOUS_ERRORS.contains(&code),
         })
     }
 
@@ -312,12 +320,12 @@ impl Sender {
 }
 
 /// Index of the record that caused a batch's rejection, if the response names one.
-fn refused(said: &PartitionProduceResponse) -> Option<u64> {
-    let first = said.record_errors.first()?;
+fn rejected_record(result: &PartitionProduceResponse) -> Option<u64> {
+    let first = result.record_errors.first()?;
     u64::try_from(first.batch_index).ok()
 }
 
-fn first_of(queues: &BTreeMap<i32, VecDeque<Pending>>) -> u64 {
+fn first_unacked(queues: &BTreeMap<i32, VecDeque<BatchBuilder>>) -> u64 {
     let batches = queues.values().flatten();
     batches.map(|batch| batch.first).min().unwrap_or_default()
 }

@@ -11,14 +11,14 @@ use kafka_protocol::protocol::Request;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use super::batch::Producer;
-use crate::client::topics::text;
-use crate::client::{Client, Key, RETRY_PAUSE, passes};
+use crate::client::topics::str_bytes;
+use crate::client::{Client, CoordinatorKey, RETRY_BACKOFF, is_retriable};
 use crate::output::{Failure, check};
 
 /// The last AddPartitionsToTxn version for clients. Newer versions are for brokers.
-const ADD_OF_CLIENTS: i16 = 3;
+const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 /// The last EndTxn version that keeps the producer epoch.
-const END_KEEPS_EPOCH: i16 = 4;
+const END_TXN_VERSION_MAX: i16 = 4;
 
 /// A producer with an assigned ID and epoch.
 #[derive(Debug)]
@@ -37,28 +37,28 @@ impl Session {
         topic: &str,
         transaction: Option<(&str, i32)>,
     ) -> Result<Self, Failure> {
-        let answer = match transaction {
+        let response = match transaction {
             Some((id, timeout_ms)) => {
                 let build = |_| {
                     InitProducerIdRequest::default()
-                        .with_transactional_id(Some(TransactionalId(text(id))))
+                        .with_transactional_id(Some(TransactionalId(str_bytes(id))))
                         .with_transaction_timeout_ms(timeout_ms)
                         .with_producer_id((-1).into())
                         .with_producer_epoch(-1)
                 };
-                let code = |answer: &InitProducerIdResponse| answer.error_code;
-                insist(client, id, i16::MAX, build, code).await?
+                let code = |response: &InitProducerIdResponse| response.error_code;
+                call_with_retries(client, id, i16::MAX, build, code).await?
             }
-            None => idempotent(client).await?,
+            None => init_idempotent(client).await?,
         };
-        check(answer.error_code, || match transaction {
+        check(response.error_code, || match transaction {
             Some((id, _)) => format!("transactional ID {id}"),
             None => "failed to get a producer ID".to_owned(),
         })?;
         Ok(Self {
             producer: Producer {
-                id: ProducerId(answer.producer_id.0),
-                epoch: ProducerEpoch(answer.producer_epoch),
+                id: ProducerId(response.producer_id.0),
+                epoch: ProducerEpoch(response.producer_epoch),
                 is_transactional: transaction.is_some(),
             },
             transactional_id: transaction.map(|(id, _)| id.to_owned()),
@@ -82,22 +82,23 @@ impl Session {
             return Ok(());
         }
         let topic = AddPartitionsToTxnTopic::default()
-            .with_name(TopicName(text(&self.topic)))
+            .with_name(TopicName(str_bytes(&self.topic)))
             .with_partitions(new.clone());
         let request = AddPartitionsToTxnRequest::default()
-            .with_v3_and_below_transactional_id(TransactionalId(text(id)))
+            .with_v3_and_below_transactional_id(TransactionalId(str_bytes(id)))
             .with_v3_and_below_producer_id(self.producer.id.0.into())
             .with_v3_and_below_producer_epoch(self.producer.epoch.0)
             .with_v3_and_below_topics(vec![topic]);
-        let code = |answer: &AddPartitionsToTxnResponse| {
-            let topics = answer.results_by_topic_v3_and_below.iter();
+        let code = |response: &AddPartitionsToTxnResponse| {
+            let topics = response.results_by_topic_v3_and_below.iter();
             let partitions = topics.flat_map(|topic| &topic.results_by_partition);
             let codes = partitions.map(|partition| partition.partition_error_code);
             codes.into_iter().find(|code| *code != 0).unwrap_or(0)
         };
         let build = |_| request.clone();
-        let answer = insist(client, id, ADD_OF_CLIENTS, build, code).await?;
-        check(code(&answer), || {
+        let response =
+            call_with_retries(client, id, ADD_PARTITIONS_VERSION_MAX, build, code).await?;
+        check(code(&response), || {
             format!("failed to add partitions to transaction {id}")
         })?;
         self.added.extend(new);
@@ -114,43 +115,43 @@ impl Session {
         }
         let build = |_| {
             EndTxnRequest::default()
-                .with_transactional_id(TransactionalId(text(id)))
+                .with_transactional_id(TransactionalId(str_bytes(id)))
                 .with_producer_id(self.producer.id.0.into())
                 .with_producer_epoch(self.producer.epoch.0)
                 .with_committed(commit)
         };
-        let code = |answer: &EndTxnResponse| answer.error_code;
-        let answer = insist(client, id, END_KEEPS_EPOCH, build, code).await?;
-        check(answer.error_code, || {
+        let code = |response: &EndTxnResponse| response.error_code;
+        let response = call_with_retries(client, id, END_TXN_VERSION_MAX, build, code).await?;
+        check(response.error_code, || {
             format!("failed to end transaction {id}")
         })
     }
 }
 
 /// Sends an idempotent request to the coordinator of `id`, retrying while it is unreachable.
-async fn insist<R: Request>(
+async fn call_with_retries<R: Request>(
     client: &mut Client,
     id: &str,
     max: i16,
     build: impl Fn(i16) -> R,
     code: impl Fn(&R::Response) -> i16,
 ) -> Result<R::Response, Failure> {
-    let late = client.monotonic() + client.retry_time();
+    let deadline = client.monotonic() + client.retry_timeout();
     loop {
-        let key = Key::Transaction(id);
-        let answer = client.call_coordinator_upto(key, max, &build, &code).await;
-        match answer {
-            Err(failure) if failure.is_of_the_connection() && client.monotonic() < late => {
-                client.pause(RETRY_PAUSE).await;
+        let key = CoordinatorKey::Transaction(id);
+        let response = client.call_coordinator_upto(key, max, &build, &code).await;
+        match response {
+            Err(failure) if failure.is_connection_error() && client.monotonic() < deadline => {
+                client.sleep(RETRY_BACKOFF).await;
             }
-            answer => return answer,
+            response => return response,
         }
     }
 }
 
 /// Requests a new producer ID, retrying on transient errors.
-async fn idempotent(client: &mut Client) -> Result<InitProducerIdResponse, Failure> {
-    let late = client.monotonic() + client.patience();
+async fn init_idempotent(client: &mut Client) -> Result<InitProducerIdResponse, Failure> {
+    let deadline = client.monotonic() + client.timeout();
     loop {
         let build = |_| {
             InitProducerIdRequest::default()
@@ -159,10 +160,10 @@ async fn idempotent(client: &mut Client) -> Result<InitProducerIdResponse, Failu
                 .with_producer_id((-1).into())
                 .with_producer_epoch(-1)
         };
-        let answer = client.call(None, build).await?;
-        if !passes(answer.error_code) || client.monotonic() >= late {
-            return Ok(answer);
+        let response = client.call(None, build).await?;
+        if !is_retriable(response.error_code) || client.monotonic() >= deadline {
+            return Ok(response);
         }
-        client.pause(RETRY_PAUSE).await;
+        client.sleep(RETRY_BACKOFF).await;
     }
 }

@@ -14,7 +14,7 @@ use store_adapter::remote::RECOVERY_ADVICE;
 use store_adapter::runtime::Env;
 
 use super::shard::Shard;
-use super::{Opened, beside, failed};
+use super::{OpenedStore, failed, partition_files};
 use crate::output::{Failure, Format, document};
 
 #[derive(Debug, Clone, Args)]
@@ -58,16 +58,16 @@ impl Check {
         (self.format == Format::Help).then(|| outcome.document(self.format))
     }
 
-    pub(super) async fn run(self, env: &Env, opened: &Opened) -> Result<String, Failure> {
+    pub(super) async fn run(self, env: &Env, opened: &OpenedStore) -> Result<String, Failure> {
         let mut findings = if opened.live {
             Vec::new()
         } else {
-            audited(env, opened).await
+            audit_findings(env, opened).await
         };
-        let told: BTreeSet<String> = findings.iter().map(|one| one.path.clone()).collect();
+        let reported: BTreeSet<String> = findings.iter().map(|one| one.path.clone()).collect();
         findings.extend(unusable_shards(opened));
         let mut outcome = Outcome {
-            shards: opened.shards.len() + opened.refused.len(),
+            shards: opened.shards.len() + opened.failed_shards.len(),
             deep: self.deep,
             ..Outcome::default()
         };
@@ -77,8 +77,8 @@ impl Check {
             outcome.logs += shard.logs().len();
             findings.extend(shard.check(self.deep).await);
         }
-        let beside = beside::findings(opened).await.into_iter();
-        findings.extend(beside.filter(|one| !told.contains(&one.path)));
+        let partition_findings = partition_files::findings(opened).await.into_iter();
+        findings.extend(partition_findings.filter(|one| !reported.contains(&one.path)));
         let findings = findings.into_iter();
         let findings = findings.map(|Finding { path, what }| Found { path, what });
         outcome.findings = findings.collect();
@@ -125,7 +125,7 @@ impl Check {
 }
 
 /// The shards that a broker would leave offline.
-fn unusable_shards(opened: &Opened) -> impl Iterator<Item = Finding> {
+fn unusable_shards(opened: &OpenedStore) -> impl Iterator<Item = Finding> {
     let advised = |(shard, why): &(ShardId, String)| {
         (
             format!("shard {}", shard.0),
@@ -133,12 +133,12 @@ fn unusable_shards(opened: &Opened) -> impl Iterator<Item = Finding> {
         )
     };
     let disagreements = opened.disagreements.iter().map(advised);
-    let all = opened.refused.iter().cloned().chain(disagreements);
+    let all = opened.failed_shards.iter().cloned().chain(disagreements);
     all.map(|(path, what)| Finding { path, what })
 }
 
 /// Finds the corrupt files that a broker would report at startup or later.
-async fn audited(env: &Env, opened: &Opened) -> Vec<Finding> {
+async fn audit_findings(env: &Env, opened: &OpenedStore) -> Vec<Finding> {
     let Audit { damage, errors } = audit(env, &opened.volume, Arc::new(ProcHost)).await;
     let damage = damage.into_iter().map(|one| Finding {
         path: one.path,

@@ -1,13 +1,13 @@
 //! `fencepost store dump`.
 
 use clap::Args;
-use coordinator::volume::layout::Place;
+use coordinator::volume::layout::StateFile;
 use serde_json::{Value, json};
 use store_adapter::offline::OfflineLog;
 
 use super::holes::Holes;
 use super::shard::Shard;
-use super::{Opened, Part, json, print};
+use super::{LogRange, OpenedStore, json, print};
 use crate::output::Failure;
 
 /// Maximum size of a snapshot, in bytes.
@@ -18,7 +18,7 @@ pub(super) struct Dump {
     /// Topic whose logs and batches to print [default: the whole store, without batches]
     topic: Option<String>,
     #[command(flatten)]
-    part: Part,
+    part: LogRange,
     /// Also print the records in each batch
     #[arg(long, requires = "topic")]
     records: bool,
@@ -27,9 +27,9 @@ pub(super) struct Dump {
 impl Dump {
     /// Prints one JSON object per line: shards with their files, then logs with their batches. If
     /// parts of a topic are unreadable, lists them at the end and fails.
-    pub(super) async fn run(self, opened: &Opened) -> Result<String, Failure> {
+    pub(super) async fn run(self, opened: &OpenedStore) -> Result<String, Failure> {
         let Some(topic) = &self.topic else {
-            for (path, why) in &opened.refused {
+            for (path, why) in &opened.failed_shards {
                 print(&json!({ "shard": path, "refused": why }))?;
             }
             for shard in &opened.shards {
@@ -45,7 +45,7 @@ impl Dump {
         let mut holes = Holes::default();
         for (shard, found) in opened.topic(topic, &self.part)? {
             print(&log(opened, shard, found).await)?;
-            let range = self.part.of(found);
+            let range = self.part.offsets(found);
             let mut next = range.start;
             while next < range.end {
                 let batches = holes.batches((shard, found), next, range.end).await;
@@ -57,9 +57,9 @@ impl Dump {
                     }
                 }
             }
-            holes.look_behind(found, range.end);
+            holes.check_tail(found, range.end);
         }
-        holes.refuse(opened)?;
+        holes.fail_if_any(opened)?;
         Ok(String::new())
     }
 }
@@ -80,7 +80,7 @@ fn files(shard: &Shard) -> Value {
     json!({ "shard": shard.id().0, "layout": shard.layout(), "files": files })
 }
 
-async fn log(opened: &Opened, shard: &Shard, found: &OfflineLog) -> Value {
+async fn log(opened: &OpenedStore, shard: &Shard, found: &OfflineLog) -> Value {
     let segments = shard.segments(found.id).into_iter();
     let segments = segments.map(|(path, base, last, bytes, max_timestamp)| {
         json!({
@@ -103,13 +103,17 @@ async fn log(opened: &Opened, shard: &Shard, found: &OfflineLog) -> Value {
         "bytes": found.bytes,
         "damaged": found.damaged.as_ref().map(ToString::to_string),
         "segments": segments.collect::<Vec<_>>(),
-        "producerState": snapshot(opened, found, Place::ProducerState).await,
-        "txnIndex": snapshot(opened, found, Place::TxnIndex).await,
+        "producerState": snapshot(opened, found, StateFile::ProducerState).await,
+        "txnIndex": snapshot(opened, found, StateFile::TxnIndex).await,
     })
 }
 
 /// A partition's snapshot file; null if it is missing, unreadable or not JSON.
-async fn snapshot(opened: &Opened, log: &OfflineLog, place: fn(String, u32) -> Place) -> Value {
+async fn snapshot(
+    opened: &OpenedStore,
+    log: &OfflineLog,
+    place: fn(String, u32) -> StateFile,
+) -> Value {
     let path = place(log.name.clone(), log.id.partition).path();
     let bytes = opened.volume.read(&path, SNAPSHOT_MAX).await;
     let json = bytes

@@ -3,9 +3,9 @@
 use clap::Args;
 use store_adapter::batch::BatchHeader;
 
-use super::fates::{Fate, Fates};
 use super::holes::Holes;
-use super::{Opened, Part, failed, json, print};
+use super::txn_outcomes::{TxnOutcome, TxnOutcomes};
+use super::{LogRange, OpenedStore, failed, json, print};
 use crate::output::Failure;
 
 #[derive(Debug, Clone, Args)]
@@ -13,7 +13,7 @@ pub(super) struct Export {
     /// Topic name
     topic: String,
     #[command(flatten)]
-    part: Part,
+    part: LogRange,
     /// Skip records of aborted and open transactions. Records whose transaction outcome is
     /// unreadable are skipped and reported
     #[arg(long)]
@@ -23,12 +23,12 @@ pub(super) struct Export {
 impl Export {
     /// Prints each partition's records in offset order, with the outcome of their transactions.
     /// Skips unreadable ranges, then lists them at the end and fails.
-    pub(super) async fn run(self, opened: &Opened) -> Result<String, Failure> {
+    pub(super) async fn run(self, opened: &OpenedStore) -> Result<String, Failure> {
         let mut holes = Holes::default();
         for (shard, log) in opened.topic(&self.topic, &self.part)? {
-            let range = self.part.of(log);
+            let range = self.part.offsets(log);
             let mut next = range.start;
-            let mut fates = Fates::new(shard, log, next);
+            let mut outcomes = TxnOutcomes::new(shard, log, next);
             while next < range.end {
                 let batches = holes.batches((shard, log), next, range.end).await;
                 let Some(last) = batches.last() else { break };
@@ -38,18 +38,20 @@ impl Export {
                     if header.is_control() {
                         continue;
                     }
-                    let fate = fates.of(&header).await;
-                    if self.committed && fate.is_some_and(|fate| fate != Fate::Committed) {
-                        if fate == Some(Fate::Unknown) {
+                    let outcome = outcomes.of(&header).await;
+                    if self.committed
+                        && outcome.is_some_and(|outcome| outcome != TxnOutcome::Committed)
+                    {
+                        if outcome == Some(TxnOutcome::Unknown) {
                             let why = "the outcome of the transaction is unreadable";
-                            holes.note(log, (stored.base_offset, stored.last_offset), &why);
+                            holes.record(log, (stored.base_offset, stored.last_offset), &why);
                         }
                         continue;
                     }
                     let records = match json::records(stored) {
                         Ok(records) => records,
                         Err(error) => {
-                            holes.note(log, (stored.base_offset, stored.last_offset), &error);
+                            holes.record(log, (stored.base_offset, stored.last_offset), &error);
                             continue;
                         }
                     };
@@ -62,9 +64,9 @@ impl Export {
                         }
                         record["topic"] = log.name.as_str().into();
                         record["partition"] = log.id.partition.into();
-                        if let Some(fate) = fate {
+                        if let Some(outcome) = outcome {
                             record["producerId"] = header.producer_id.0.into();
-                            record["transaction"] = fate.name().into();
+                            record["transaction"] = outcome.name().into();
                         }
                         if !print(&record)? {
                             return Ok(String::new());
@@ -72,9 +74,9 @@ impl Export {
                     }
                 }
             }
-            holes.look_behind(log, range.end);
+            holes.check_tail(log, range.end);
         }
-        holes.refuse(opened)?;
+        holes.fail_if_any(opened)?;
         Ok(String::new())
     }
 }

@@ -4,16 +4,16 @@ use store_adapter::offline::OfflineLog;
 use store_adapter::store::StoredBatch;
 
 use super::shard::Shard;
-use super::{Opened, named};
+use super::{OpenedStore, log_name};
 use crate::output::Failure;
 
 /// Maximum number of holes to list. Further holes are only counted.
-const NAMED_MAX: usize = 100;
+const LISTED_MAX: usize = 100;
 
 /// Parts that could not be read.
 #[derive(Debug, Default)]
 pub(super) struct Holes {
-    named: Vec<String>,
+    listed: Vec<String>,
     count: usize,
 }
 
@@ -32,51 +32,60 @@ impl Holes {
                 Ok(batches) => return batches,
                 Err(error) => error,
             };
-            let behind = shard.behind(log.id, next).await.unwrap_or(end).min(end);
-            self.note(log, (next, behind - 1), &error);
-            next = behind;
+            let resume_at = shard
+                .resume_offset(log.id, next)
+                .await
+                .unwrap_or(end)
+                .min(end);
+            self.record(log, (next, resume_at - 1), &error);
+            next = resume_at;
         }
         Vec::new()
     }
 
     /// Records a hole. `part` holds its first and last offset.
-    pub(super) fn note(&mut self, log: &OfflineLog, part: (i64, i64), why: &dyn std::fmt::Display) {
+    pub(super) fn record(
+        &mut self,
+        log: &OfflineLog,
+        part: (i64, i64),
+        why: &dyn std::fmt::Display,
+    ) {
         let (first, last) = part;
-        let log = named(log);
+        let log = log_name(log);
         self.add(format!("{log}, offsets {first} to {last}: {why}"));
     }
 
     /// Records a hole if `log` is corrupt and the read reached its end: later records may be lost.
-    pub(super) fn look_behind(&mut self, log: &OfflineLog, end: i64) {
+    pub(super) fn check_tail(&mut self, log: &OfflineLog, end: i64) {
         if let Some(why) = log.damaged.as_ref().filter(|_| end >= log.bounds.end) {
-            self.add(format!("{} is corrupt: {why}", named(log)));
+            self.add(format!("{} is corrupt: {why}", log_name(log)));
         }
     }
 
     fn add(&mut self, hole: String) {
         self.count += 1;
-        if self.named.len() < NAMED_MAX {
-            self.named.push(hole);
+        if self.listed.len() < LISTED_MAX {
+            self.listed.push(hole);
         }
     }
 
     /// Fails if any range or shard was unreadable, so that partial output does not look complete.
-    pub(super) fn refuse(self, opened: &Opened) -> Result<(), Failure> {
+    pub(super) fn fail_if_any(self, opened: &OpenedStore) -> Result<(), Failure> {
         if self.count == 0 {
-            return opened.whole();
+            return opened.check_complete();
         }
-        let more = match self.count - self.named.len() {
+        let more = match self.count - self.listed.len() {
             0 => String::new(),
             more => format!("\nand {more} more"),
         };
-        let refused = match opened.whole() {
+        let failed_shards = match opened.check_complete() {
             Ok(()) => String::new(),
             Err(Failure::Report(why)) => format!("\n{why}"),
             Err(other) => return Err(other),
         };
-        let named = self.named.join("\n");
+        let listed = self.listed.join("\n");
         Err(Failure::Report(format!(
-            "skipped data that could not be read:\n{named}{more}{refused}"
+            "skipped data that could not be read:\n{listed}{more}{failed_shards}"
         )))
     }
 }

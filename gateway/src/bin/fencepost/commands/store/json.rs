@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use store_adapter::batch::{BatchHeader, HEADER_LEN};
-use store_adapter::compression::{UNPACKED_MAX, unpack};
+use store_adapter::compression::{DECOMPRESSED_MAX, decompress};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::records::{Record, Records};
 use store_adapter::store::StoredBatch;
 
-use crate::output::bytes::put;
+use crate::output::bytes::insert_bytes;
 
 fn record(header: &BatchHeader, found: &Record<'_>) -> Value {
     let mut shown = Map::new();
@@ -23,12 +23,12 @@ fn record(header: &BatchHeader, found: &Record<'_>) -> Value {
         found.timestamp
     };
     shown.insert("timestamp".to_owned(), time.into());
-    put(&mut shown, "key", found.key);
-    put(&mut shown, "value", found.value);
+    insert_bytes(&mut shown, "key", found.key);
+    insert_bytes(&mut shown, "value", found.value);
     let headers = found.headers().map(|(key, value)| {
         let mut header = Map::new();
-        put(&mut header, "key", Some(key));
-        put(&mut header, "value", value);
+        insert_bytes(&mut header, "key", Some(key));
+        insert_bytes(&mut header, "value", value);
         Value::Object(header)
     });
     let headers: Vec<Value> = headers.collect();
@@ -44,9 +44,10 @@ fn record(header: &BatchHeader, found: &Record<'_>) -> Value {
 /// Fails if the batch cannot be decompressed or decoded.
 pub(super) fn records(stored: &StoredBatch) -> Result<Vec<Value>, String> {
     let header = BatchHeader::read(&stored.bytes).map_err(|error| error.to_string())?;
-    let packed: Bytes = stored.bytes.slice(HEADER_LEN.min(stored.bytes.len())..);
-    let plain = unpack(&header, &packed, UNPACKED_MAX).map_err(|error| error.to_string())?;
-    let found = Records::unpacked(&header, &plain).map_err(|error| error.to_string())?;
+    let compressed: Bytes = stored.bytes.slice(HEADER_LEN.min(stored.bytes.len())..);
+    let plain =
+        decompress(&header, &compressed, DECOMPRESSED_MAX).map_err(|error| error.to_string())?;
+    let found = Records::decompressed(&header, &plain).map_err(|error| error.to_string())?;
     let shown = found.map(|found| found.map(|found| record(&header, &found)));
     let shown: Result<Vec<Value>, _> = shown.collect();
     shown.map_err(|error| error.to_string())

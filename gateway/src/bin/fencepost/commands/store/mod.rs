@@ -1,15 +1,15 @@
 //! `fencepost store`: reads the store of a stopped broker. Only `recover` changes anything.
 
-mod beside;
 mod check;
 mod dump;
 mod export;
-mod fates;
 mod holes;
 mod json;
+mod partition_files;
 mod recover;
 mod scratch;
 mod shard;
+mod txn_outcomes;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 
 use crate::arguments::data_dir_or_default;
 use crate::output::Failure;
-use crate::signals::EverySignal;
+use crate::signals::SignalsWithHangUp;
 use check::Check;
 use dump::Dump;
 use export::Export;
@@ -76,7 +76,7 @@ enum Verb {
 
 /// Which part of a topic is meant.
 #[derive(Debug, Clone, Args)]
-struct Part {
+struct LogRange {
     /// Read only this partition
     #[arg(long, value_name = "N", requires = "topic")]
     partition: Option<u32>,
@@ -88,9 +88,9 @@ struct Part {
     upto: Option<i64>,
 }
 
-impl Part {
+impl LogRange {
     /// The selected offset range, limited to the bounds of `log`.
-    fn of(&self, log: &OfflineLog) -> std::ops::Range<i64> {
+    fn offsets(&self, log: &OfflineLog) -> std::ops::Range<i64> {
         let bounds = log.bounds;
         let from = self.from.unwrap_or(bounds.start).max(bounds.start);
         from..self.upto.unwrap_or(bounds.end).min(bounds.end)
@@ -108,26 +108,26 @@ impl Store {
         if let Some(help) = help {
             return help;
         }
-        let mut signals = EverySignal::new()
-            .map_err(|error| Failure::Refused(format!("failed to handle signals: {error}")))?;
+        let mut signals = SignalsWithHangUp::new()
+            .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
         let scratch = Arc::new(Scratch::default());
-        let (answer, outcome) = oneshot::channel();
-        let within = Arc::clone(&scratch);
+        let (sender, outcome) = oneshot::channel();
+        let task_scratch = Arc::clone(&scratch);
         let env = Env::real();
         let runtime = Arc::clone(&env.runtime);
         let work = Box::pin(async move {
             // The receiver is gone if a signal interrupted the command.
-            answer
-                .send(block_on(self.execute(&env, &within)))
+            sender
+                .send(block_on(self.execute(&env, &task_scratch)))
                 .unwrap_or_default();
         });
         drop(runtime.spawn_io("store", work));
         let outcome = tokio::select! {
             outcome = outcome => match outcome {
                 Ok(outcome) => outcome,
-                Err(_) => Err(Failure::Refused("internal error: the command panicked".to_owned())),
+                Err(_) => Err(Failure::Rejected("internal error: the command panicked".to_owned())),
             },
-            name = signals.next() => Err(Failure::Refused(format!("interrupted by {name}"))),
+            name = signals.next() => Err(Failure::Rejected(format!("interrupted by {name}"))),
         };
         scratch.remove();
         outcome
@@ -148,30 +148,30 @@ impl Store {
         }
     }
 
-    async fn open(&self, env: &Env, dir: &Path, scratch: &Scratch) -> Result<Opened, Failure> {
+    async fn open(&self, env: &Env, dir: &Path, scratch: &Scratch) -> Result<OpenedStore, Failure> {
         let volume = PosixVolume::existing(dir);
         let volume = volume.map_err(|error| failed(&error))?.into_volume();
         let found = layouts(&volume).await.map_err(|error| failed(&error))?;
         let dir = dir.display();
         if found.is_empty() && self.url.is_none() {
-            return Err(Failure::Refused(format!(
+            return Err(Failure::Rejected(format!(
                 "no store found in {dir}; if its records are on a server, pass --store URL"
             )));
         }
         if !found.is_empty() && self.url.is_some() {
-            return Err(Failure::Refused(format!(
+            return Err(Failure::Rejected(format!(
                 "{dir} keeps its records itself; omit --store"
             )));
         }
         // A database cannot be copied while it is written.
         if found.iter().any(|(_, layout)| *layout == Layout::Kv) {
-            let instead = "stop it first: --live is not supported with layout=kv";
-            refuse_running(&volume, (env, &ProcHost), instead).await?;
+            let advice = "stop it first: --live is not supported with layout=kv";
+            ensure_stopped(&volume, (env, &ProcHost), advice).await?;
         } else if !self.live {
-            let instead = "stop it, or pass --live to accept possibly inconsistent results";
-            refuse_running(&volume, (env, &ProcHost), instead).await?;
+            let advice = "stop it, or pass --live to accept possibly inconsistent results";
+            ensure_stopped(&volume, (env, &ProcHost), advice).await?;
         }
-        let mut opened = Opened::read(volume, &found, self.live, scratch).await?;
+        let mut opened = OpenedStore::read(volume, &found, self.live, scratch).await?;
         if let Some(url) = &self.url {
             let cluster = shard::cluster_id(&*opened.volume).await?;
             let cluster = cluster.ok_or_else(|| failed(&format!("{dir} holds no cluster")))?;
@@ -184,18 +184,18 @@ impl Store {
 }
 
 /// A store opened for reading.
-struct Opened {
+struct OpenedStore {
     volume: Arc<dyn Volume>,
     shards: Vec<Shard>,
     /// Shards that can't be opened, by path, with the reason.
-    refused: Vec<(String, String)>,
+    failed_shards: Vec<(String, String)>,
     /// Shards on a server that are older or newer than the volume, with the reason.
     disagreements: Vec<(ShardId, String)>,
     /// Whether a broker may be writing to the store.
     live: bool,
 }
 
-impl Opened {
+impl OpenedStore {
     async fn read(
         volume: Arc<dyn Volume>,
         found: &[(ShardId, Layout)],
@@ -203,43 +203,47 @@ impl Opened {
         scratch: &Scratch,
     ) -> Result<Self, Failure> {
         let kv = found.iter().any(|(_, layout)| *layout == Layout::Kv);
-        let copies = if kv { scratch.make()? } else { PathBuf::new() };
-        let (mut shards, mut refused) = (Vec::new(), Vec::new());
+        let copies = if kv {
+            scratch.create()?
+        } else {
+            PathBuf::new()
+        };
+        let (mut shards, mut failed_shards) = (Vec::new(), Vec::new());
         for (id, layout) in found {
             match StoredShard::read(&volume, (*id, *layout), &copies).await {
                 Ok(shard) => shards.push(Shard::Local(Box::new(shard))),
                 Err(error) => {
                     let path = format!("__store/shard-{}", id.0);
-                    refused.push((path, error.to_string()));
+                    failed_shards.push((path, error.to_string()));
                 }
             }
         }
         Ok(Self {
             volume,
             shards,
-            refused,
+            failed_shards,
             disagreements: Vec::new(),
             live,
         })
     }
 
     /// Fails if any shard could not be opened, so that partial output does not look complete.
-    fn whole(&self) -> Result<(), Failure> {
-        if self.refused.is_empty() {
+    fn check_complete(&self) -> Result<(), Failure> {
+        if self.failed_shards.is_empty() {
             return Ok(());
         }
-        let refused = self.refused.iter();
-        let refused: Vec<String> = refused
+        let failed_shards = self.failed_shards.iter();
+        let failed_shards: Vec<String> = failed_shards
             .map(|(path, why)| format!("\n{path}: {why}"))
             .collect();
         Err(Failure::Report(format!(
             "failed to read these shards of the store:{}",
-            refused.concat()
+            failed_shards.concat()
         )))
     }
 
     /// The logs of a topic, in order of partitions.
-    fn topic(&self, name: &str, part: &Part) -> Result<Vec<(&Shard, &OfflineLog)>, Failure> {
+    fn topic(&self, name: &str, part: &LogRange) -> Result<Vec<(&Shard, &OfflineLog)>, Failure> {
         let mut logs = Vec::new();
         for shard in &self.shards {
             let of_topic = shard.logs().into_iter().filter(|log| log.name == name);
@@ -250,12 +254,12 @@ impl Opened {
         logs.sort_by_key(|(_, log)| (log.id.topic, log.id.partition));
         if logs.is_empty() {
             // The topic may be in a shard that failed to open.
-            self.whole()?;
+            self.check_complete()?;
             let partition = part
                 .partition
                 .map(|n| format!(", partition {n},"))
                 .unwrap_or_default();
-            return Err(Failure::Refused(format!(
+            return Err(Failure::Rejected(format!(
                 "topic {name:?}{partition} was not found in this store"
             )));
         }
@@ -264,10 +268,10 @@ impl Opened {
 }
 
 /// Fails if a broker appears to be running on the volume.
-async fn refuse_running(
+async fn ensure_stopped(
     volume: &Arc<dyn Volume>,
     (env, host): (&Env, &dyn Host),
-    instead: &str,
+    advice: &str,
 ) -> Result<(), Failure> {
     let names = match volume.list(&brokers_dir()).await {
         Err(error) if error.is_not_found() => return Ok(()),
@@ -294,8 +298,8 @@ async fn refuse_running(
         if runs && !found.stopped {
             let (id, pid) = (found.id.0, found.pid);
             let host = found.host;
-            return Err(Failure::Refused(format!(
-                "broker {id} is using this store (process {pid} on {host}); {instead}"
+            return Err(Failure::Rejected(format!(
+                "broker {id} is using this store (process {pid} on {host}); {advice}"
             )));
         }
     }
@@ -307,8 +311,8 @@ async fn refuse_running(
     for (path, before) in torn {
         let now = volume.read(&path, REGISTRATION_MAX).await;
         if now.is_ok_and(|now| now != before) {
-            return Err(Failure::Refused(format!(
-                "a running broker is writing to {path}; {instead}"
+            return Err(Failure::Rejected(format!(
+                "a running broker is writing to {path}; {advice}"
             )));
         }
     }
@@ -316,11 +320,11 @@ async fn refuse_running(
 }
 
 fn failed(error: &dyn std::fmt::Display) -> Failure {
-    Failure::Refused(error.to_string())
+    Failure::Rejected(error.to_string())
 }
 
 /// Formats a log's name for messages.
-fn named(log: &OfflineLog) -> String {
+fn log_name(log: &OfflineLog) -> String {
     let LogId { topic, partition } = log.id;
     format!("{}-{partition} ({topic})", log.name)
 }

@@ -18,7 +18,7 @@ use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::{MemoryVolume, Overlay, PosixVolume, Volume};
 
 use super::shard::{Shard, cluster_id, server};
-use super::{failed, named};
+use super::{failed, log_name};
 use crate::output::{Failure, Format, Row, help, render};
 
 #[derive(Debug, Clone, Args)]
@@ -69,9 +69,9 @@ impl Recover {
             let changes = recover(env, (&volume, Arc::new(ProcHost)), &cluster, contents);
             changes.await.map_err(|error| failed(&error))
         };
-        let trial = || -> Arc<dyn Volume> { Arc::new(Overlay::new(Arc::clone(&existing))) };
+        let overlay = || -> Arc<dyn Volume> { Arc::new(Overlay::new(Arc::clone(&existing))) };
         // A running broker or a corrupt file stops it here, before the long scan or any change.
-        run(trial(), &StoreContents::default()).await?;
+        run(overlay(), &StoreContents::default()).await?;
         let (shards, disagreements) = Shard::remote(env, &cluster, url, Some(&existing)).await?;
         let (mut contents, mut open) = (StoreContents::default(), Vec::new());
         for shard in &shards {
@@ -94,7 +94,7 @@ impl Recover {
             forgotten.map_err(|error| failed(&error))?;
             changes
         } else {
-            run(trial(), &contents).await?
+            run(overlay(), &contents).await?
         };
         let changes = changes.into_iter().map(|it| Change {
             kind: it.kind,
@@ -156,16 +156,16 @@ async fn scan(
     contents.add_log((log.id, shard.id()), &log.name, epoch, end);
     let (mut open, mut next) = (BTreeMap::new(), log.bounds.start);
     while next < end {
-        let unread = |why: &dyn std::fmt::Display| {
-            Failure::Refused(format!(
+        let read_failed = |why: &dyn std::fmt::Display| {
+            Failure::Rejected(format!(
                 "failed to read {} at offset {next}: {why}",
-                named(log)
+                log_name(log)
             ))
         };
         let batches = shard.batches(log.id, next).await;
-        let batches = batches.map_err(|error| unread(&error))?;
+        let batches = batches.map_err(|error| read_failed(&error))?;
         for batch in &batches {
-            let header = BatchHeader::read(&batch.bytes).map_err(|error| unread(&error))?;
+            let header = BatchHeader::read(&batch.bytes).map_err(|error| read_failed(&error))?;
             let (id, marker) = (header.producer_id, EndTxnMarker::read(&batch.bytes));
             let txn_seq = marker.and_then(|it| it.txn_seq).unwrap_or(0);
             let txn_seq = header.is_transactional().then_some(txn_seq);
@@ -176,7 +176,9 @@ async fn scan(
                 open.entry(id).or_insert(header.base_offset);
             }
         }
-        let last = batches.last().ok_or_else(|| unread(&"no batch found"))?;
+        let last = batches
+            .last()
+            .ok_or_else(|| read_failed(&"no batch found"))?;
         next = last.last_offset + 1;
     }
     for id in open.keys() {

@@ -27,27 +27,27 @@ pub(super) struct Scratch(Mutex<State>);
 enum State {
     #[default]
     Unused,
-    Made(PathBuf, #[allow(dead_code, reason = "it is held")] File),
-    Gone,
+    Created(PathBuf, #[allow(dead_code, reason = "it is held")] File),
+    Removed,
 }
 
 impl Scratch {
     /// Creates the directory. Call it only once.
-    pub(super) fn make(&self) -> Result<PathBuf, Failure> {
+    pub(super) fn create(&self) -> Result<PathBuf, Failure> {
         let mut state = self.0.lock();
-        if matches!(*state, State::Gone) {
-            return Err(Failure::Refused("the command was interrupted".to_owned()));
+        if matches!(*state, State::Removed) {
+            return Err(Failure::Rejected("the command was interrupted".to_owned()));
         }
-        let within = std::env::temp_dir();
-        remove_left(&within);
+        let parent = std::env::temp_dir();
+        remove_stale(&parent);
         let mut last = None;
         for n in 0..NAMES_MAX {
             let name = format!("{PREFIX}{}-{n}", std::process::id());
-            let path = within.join(name);
+            let path = parent.join(name);
             let made = fs::DirBuilder::new().mode(0o700).create(&path);
             match made.and_then(|()| lock(&path)) {
                 Ok(lock) => {
-                    *state = State::Made(path.clone(), lock);
+                    *state = State::Created(path.clone(), lock);
                     return Ok(path);
                 }
                 Err(error) => last = Some((path, error)),
@@ -58,16 +58,17 @@ impl Scratch {
             }
         }
         let why = last.map(|(path, error)| format!("{}: {error}", path.display()));
-        Err(Failure::Refused(format!(
+        Err(Failure::Rejected(format!(
             "failed to create a directory for a temporary copy of the database: {}; set TMPDIR to \
              a writable directory",
             why.unwrap_or_default()
         )))
     }
 
-    /// Removes the directory, even if another thread is writing to it. Later calls to `make` fail.
+    /// Removes the directory, even if another thread is writing to it. Later calls to `create`
+    /// fail.
     pub(super) fn remove(&self) {
-        let State::Made(path, _lock) = mem::replace(&mut *self.0.lock(), State::Gone) else {
+        let State::Created(path, _lock) = mem::replace(&mut *self.0.lock(), State::Removed) else {
             return;
         };
         let mut removed = Ok(());
@@ -100,8 +101,8 @@ fn lock(dir: &Path) -> io::Result<File> {
 }
 
 /// Removes directories left by killed processes, where permissions allow.
-fn remove_left(within: &Path) {
-    let Ok(entries) = fs::read_dir(within) else {
+fn remove_stale(parent: &Path) {
+    let Ok(entries) = fs::read_dir(parent) else {
         return;
     };
     for entry in entries.flatten() {
@@ -111,8 +112,8 @@ fn remove_left(within: &Path) {
         }
         let path = entry.path();
         // If the lock is free, its owner has exited.
-        let left = File::open(path.join(LOCK)).is_ok_and(|file| file.try_lock().is_ok());
-        if left && let Err(error) = fs::remove_dir_all(&path) {
+        let is_stale = File::open(path.join(LOCK)).is_ok_and(|file| file.try_lock().is_ok());
+        if is_stale && let Err(error) = fs::remove_dir_all(&path) {
             let path = path.display();
             writeln!(io::stderr(), "failed to remove {path}: {error}").unwrap_or_default();
         }

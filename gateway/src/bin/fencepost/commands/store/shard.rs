@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coordinator::volume::format::{ClusterFile, Format as _, decode};
-use coordinator::volume::layout::Place;
+use coordinator::volume::layout::StateFile;
 use gateway::config::{Config, Origin, Settings, StoreKind};
 use store_adapter::ids::{LogId, ShardId};
 use store_adapter::offline::{Finding, Layout, OfflineFile, OfflineLog, StoredShard};
@@ -13,7 +13,7 @@ use store_adapter::server::Server;
 use store_adapter::store::{LogStore as _, Piece, StoreError, StoredBatch};
 use store_adapter::volume::Volume;
 
-use super::{failed, named};
+use super::{failed, log_name};
 use crate::output::Failure;
 
 const READ_BYTES: usize = 1 << 20;
@@ -56,7 +56,7 @@ pub(super) fn server(url: &str) -> Result<Server, Failure> {
 /// `None` if the volume holds no cluster.
 pub(super) async fn cluster_id(volume: &dyn Volume) -> Result<Option<String>, Failure> {
     let bytes = match volume
-        .read(&Place::Cluster.path(), ClusterFile::LEN_MAX)
+        .read(&StateFile::Cluster.path(), ClusterFile::LEN_MAX)
         .await
     {
         Err(error) if error.is_not_found() => return Ok(None),
@@ -164,9 +164,9 @@ impl Shard {
     }
 
     /// Where reading may resume after an unreadable batch.
-    pub(super) async fn behind(&self, id: LogId, offset: i64) -> Option<i64> {
+    pub(super) async fn resume_offset(&self, id: LogId, offset: i64) -> Option<i64> {
         match self {
-            Self::Local(shard) => shard.behind(id, offset).await,
+            Self::Local(shard) => shard.next_intact_offset(id, offset).await,
             Self::Remote { store, .. } => match store.pieces(id, offset, 1).await {
                 Ok(pieces) => Some(pieces.first()?.last + 1),
                 Err(_) => Some(store.parts(id, offset)?.first()?.last + 1),
@@ -186,9 +186,9 @@ impl Shard {
                 let after = match self.batches(log.id, next).await {
                     Ok(batches) => batches.last().map(|last| last.last_offset + 1),
                     Err(error) => {
-                        let (path, what) = (named(log), format!("offset {next}: {error}"));
+                        let (path, what) = (log_name(log), format!("offset {next}: {error}"));
                         findings.push(Finding { path, what });
-                        self.behind(log.id, next).await
+                        self.resume_offset(log.id, next).await
                     }
                 };
                 next = after

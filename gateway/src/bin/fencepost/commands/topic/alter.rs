@@ -10,11 +10,11 @@ use kafka_protocol::messages::{
 };
 use serde::Serialize;
 
-use super::{Outcome, pair, unanswered};
+use super::{Outcome, missing_result, pair};
 use crate::client::Client;
-use crate::client::configs::OF_TOPIC;
-use crate::client::topics::text;
-use crate::output::{Failure, Row, check_said};
+use crate::client::configs::TOPIC_RESOURCE;
+use crate::client::topics::str_bytes;
+use crate::output::{Failure, Row, check_with_message};
 
 /// Arguments of `fencepost topic alter`.
 #[derive(Debug, Clone, Args)]
@@ -82,10 +82,10 @@ impl Alter {
         let mut outcome = Outcome::new();
         for topic in &self.topics {
             if let Err(failure) = self.change(client, topic, true).await {
-                outcome.refused.push(failure);
+                outcome.failures.push(failure);
             }
         }
-        if !outcome.refused.is_empty() {
+        if !outcome.failures.is_empty() {
             return Ok(outcome);
         }
         for topic in &self.topics {
@@ -95,8 +95,8 @@ impl Alter {
                 self.change(client, topic, false).await
             };
             match done {
-                Ok(()) => outcome.done.extend(self.rows(topic)),
-                Err(failure) => outcome.refused.push(failure),
+                Ok(()) => outcome.succeeded.extend(self.rows(topic)),
+                Err(failure) => outcome.failures.push(failure),
             }
         }
         Ok(outcome)
@@ -162,22 +162,22 @@ async fn change_configs(
 ) -> Result<(), Failure> {
     let configs = ops.iter().map(|op| {
         AlterableConfig::default()
-            .with_name(text(op.key))
+            .with_name(str_bytes(op.key))
             .with_config_operation(op.code)
-            .with_value(op.value.map(text))
+            .with_value(op.value.map(str_bytes))
     });
     let resource = AlterConfigsResource::default()
-        .with_resource_type(OF_TOPIC)
-        .with_resource_name(text(topic))
+        .with_resource_type(TOPIC_RESOURCE)
+        .with_resource_name(str_bytes(topic))
         .with_configs(configs.collect());
     let request = IncrementalAlterConfigsRequest::default()
         .with_resources(vec![resource])
         .with_validate_only(dry);
-    let answer = client.call(None, |_| request).await?;
+    let response = client.call(None, |_| request).await?;
     let what = || format!("configs of topic {topic}");
-    let result = answer.responses.first();
-    let result = result.ok_or_else(|| unanswered(&what()))?;
-    check_said(result.error_code, result.error_message.as_ref(), what)
+    let result = response.responses.first();
+    let result = result.ok_or_else(|| missing_result(&what()))?;
+    check_with_message(result.error_code, result.error_message.as_ref(), what)
 }
 
 async fn add_partitions(
@@ -186,17 +186,17 @@ async fn add_partitions(
     count: i32,
     dry: bool,
 ) -> Result<(), Failure> {
-    let asked = CreatePartitionsTopic::default()
-        .with_name(TopicName(text(topic)))
+    let requested = CreatePartitionsTopic::default()
+        .with_name(TopicName(str_bytes(topic)))
         .with_count(count)
         .with_assignments(None);
     let request = CreatePartitionsRequest::default()
-        .with_topics(vec![asked])
-        .with_timeout_ms(client.patience_ms())
+        .with_topics(vec![requested])
+        .with_timeout_ms(client.timeout_ms())
         .with_validate_only(dry);
-    let answer = client.call(None, |_| request).await?;
+    let response = client.call(None, |_| request).await?;
     let what = || format!("partitions of topic {topic}");
-    let result = answer.results.first();
-    let result = result.ok_or_else(|| unanswered(&what()))?;
-    check_said(result.error_code, result.error_message.as_ref(), what)
+    let result = response.results.first();
+    let result = result.ok_or_else(|| missing_result(&what()))?;
+    check_with_message(result.error_code, result.error_message.as_ref(), what)
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::client::Client;
-use crate::client::configs::{Config, Source, of};
+use crate::client::configs::{Config, Source, list_for_topics};
 use crate::output::{Failure, Row, or_dash};
 
 /// Arguments of `fencepost topic configs`.
@@ -40,7 +40,7 @@ impl Row for Config {
 
 impl Configs {
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Config>, Failure> {
-        let mut rows = of(client, &self.topics, true).await?;
+        let mut rows = list_for_topics(client, &self.topics, true).await?;
         rows.retain(|row| self.all || row.source == Source::Topic);
         Ok(rows)
     }

@@ -7,11 +7,11 @@ use serde::Serialize;
 
 use super::{Outcome, pair};
 use crate::client::Client;
-use crate::client::topics::text;
-use crate::output::{Failure, Row, check_said, or_dash};
+use crate::client::topics::str_bytes;
+use crate::output::{Failure, Row, check_with_message, or_dash};
 
 /// TOPIC_ALREADY_EXISTS.
-const EXISTS: i16 = 36;
+const TOPIC_ALREADY_EXISTS: i16 = 36;
 
 /// Arguments of `fencepost topic create`.
 #[derive(Debug, Clone, Args)]
@@ -70,35 +70,35 @@ impl Create {
     pub(super) async fn run(self, client: &mut Client) -> Result<Outcome<Creation>, Failure> {
         let configs = self.configs.iter().map(|(key, value)| {
             CreatableTopicConfig::default()
-                .with_name(text(key))
-                .with_value(Some(text(value)))
+                .with_name(str_bytes(key))
+                .with_value(Some(str_bytes(value)))
         });
         let configs: Vec<_> = configs.collect();
         let topics = self.topics.iter().map(|topic| {
             CreatableTopic::default()
-                .with_name(TopicName(text(topic)))
+                .with_name(TopicName(str_bytes(topic)))
                 .with_num_partitions(self.partitions.unwrap_or(-1))
                 .with_replication_factor(self.replication_factor.unwrap_or(-1))
                 .with_configs(configs.clone())
         });
         let request = CreateTopicsRequest::default()
             .with_topics(topics.collect())
-            .with_timeout_ms(client.patience_ms())
+            .with_timeout_ms(client.timeout_ms())
             .with_validate_only(self.dry_run);
-        let answer = client.call(None, |_| request).await?;
+        let response = client.call(None, |_| request).await?;
         let mut outcome = Outcome::new();
-        for result in &answer.topics {
+        for result in &response.topics {
             let topic = result.name.to_string();
-            let is_there = result.error_code == EXISTS && self.if_not_exists;
-            let code = if is_there { 0 } else { result.error_code };
+            let already_exists = result.error_code == TOPIC_ALREADY_EXISTS && self.if_not_exists;
+            let code = if already_exists { 0 } else { result.error_code };
             let what = || format!("topic {topic}");
-            let checked = check_said(code, result.error_message.as_ref(), what);
+            let checked = check_with_message(code, result.error_message.as_ref(), what);
             outcome.put(checked.map(|()| Creation {
                 partitions: (result.num_partitions > 0).then_some(result.num_partitions),
                 replication_factor:
                     (result.replication_factor > 0).then_some(result.replication_factor),
                 topic_id: (!result.topic_id.is_nil()).then(|| result.topic_id.to_string()),
-                created: !is_there && !self.dry_run,
+                created: !already_exists && !self.dry_run,
                 topic,
             }));
         }

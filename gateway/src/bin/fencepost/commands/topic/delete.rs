@@ -7,11 +7,11 @@ use serde::Serialize;
 
 use super::Outcome;
 use crate::client::Client;
-use crate::client::topics::text;
-use crate::output::{Failure, Row, check_said};
+use crate::client::topics::str_bytes;
+use crate::output::{Failure, Row, check_with_message};
 
 /// UNKNOWN_TOPIC_OR_PARTITION.
-const UNKNOWN: i16 = 3;
+const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 
 /// Arguments of `fencepost topic delete`.
 #[derive(Debug, Clone, Args)]
@@ -42,8 +42,8 @@ impl Row for Deleted {
 
 impl Delete {
     pub(super) async fn run(self, client: &mut Client) -> Result<Outcome<Deleted>, Failure> {
-        let names = || self.topics.iter().map(|topic| TopicName(text(topic)));
-        let request = DeleteTopicsRequest::default().with_timeout_ms(client.patience_ms());
+        let names = || self.topics.iter().map(|topic| TopicName(str_bytes(topic)));
+        let request = DeleteTopicsRequest::default().with_timeout_ms(client.timeout_ms());
         let build = |version| {
             if version >= 6 {
                 let topics = names().map(|n| DeleteTopicState::default().with_name(Some(n)));
@@ -52,15 +52,15 @@ impl Delete {
                 request.with_topic_names(names().collect())
             }
         };
-        let answer = client.call(None, build).await?;
+        let response = client.call(None, build).await?;
         let mut outcome = Outcome::new();
-        for result in &answer.responses {
+        for result in &response.responses {
             let topic = result.name.as_ref().map(|name| name.to_string());
             let topic = topic.unwrap_or_default();
-            let is_gone = result.error_code == UNKNOWN && self.if_exists;
+            let is_gone = result.error_code == UNKNOWN_TOPIC_OR_PARTITION && self.if_exists;
             let code = if is_gone { 0 } else { result.error_code };
             let what = || format!("topic {topic}");
-            let checked = check_said(code, result.error_message.as_ref(), what);
+            let checked = check_with_message(code, result.error_message.as_ref(), what);
             outcome.put(checked.map(|()| Deleted {
                 topic,
                 deleted: !is_gone,

@@ -90,36 +90,36 @@ impl Verb {
 /// The successes and failures of a command.
 #[derive(Debug)]
 struct Outcome<R> {
-    done: Vec<R>,
-    refused: Vec<Failure>,
+    succeeded: Vec<R>,
+    failures: Vec<Failure>,
 }
 
 impl<R: Row> Outcome<R> {
     fn new() -> Self {
         Self {
-            done: Vec::new(),
-            refused: Vec::new(),
+            succeeded: Vec::new(),
+            failures: Vec::new(),
         }
     }
 
     fn put(&mut self, one: Result<R, Failure>) {
         match one {
-            Ok(row) => self.done.push(row),
-            Err(failure) => self.refused.push(failure),
+            Ok(row) => self.succeeded.push(row),
+            Err(failure) => self.failures.push(failure),
         }
     }
 
     /// Renders the successes, even if part of the command failed.
     fn print(self, format: Format) -> Result<String, Failure> {
-        if self.refused.is_empty() {
-            return render(&self.done, format);
+        if self.failures.is_empty() {
+            return render(&self.succeeded, format);
         }
-        let reasons: Vec<String> = self.refused.iter().map(ToString::to_string).collect();
-        let why = Failure::Refused(reasons.join("; "));
-        if self.done.is_empty() {
+        let reasons: Vec<String> = self.failures.iter().map(ToString::to_string).collect();
+        let why = Failure::Rejected(reasons.join("; "));
+        if self.succeeded.is_empty() {
             return Err(why);
         }
-        Err(why.after(render(&self.done, format)?))
+        Err(why.with_output(render(&self.succeeded, format)?))
     }
 }
 
@@ -132,6 +132,6 @@ fn pair(text: &str) -> Result<(String, String), String> {
 }
 
 /// The error for a response that has no result for `what`.
-fn unanswered(what: &str) -> Failure {
-    Failure::Refused(format!("{what}: the response contains no result"))
+fn missing_result(what: &str) -> Failure {
+    Failure::Rejected(format!("{what}: the response contains no result"))
 }

@@ -11,14 +11,14 @@ use kafka_protocol::messages::delete_records_request::{
 use kafka_protocol::messages::{DeleteRecordsRequest, TopicName};
 use serde::{Deserialize, Serialize};
 
-use super::{Outcome, unanswered};
+use super::{Outcome, missing_result};
 use crate::client::Client;
-use crate::client::ends::{EARLIEST, LATEST, at};
-use crate::client::topics::{Cluster, Place, text};
+use crate::client::list_offsets::{EARLIEST, LATEST, offsets_at};
+use crate::client::topics::{Cluster, PartitionId, str_bytes};
 use crate::output::{Failure, Row, check};
 
 /// The DeleteRecords offset that means the high watermark.
-const EVERYTHING: i64 = -1;
+const HIGH_WATERMARK: i64 = -1;
 /// Maximum size of the offset file, in MiB.
 const FILE_MIB_MAX: u64 = 16;
 
@@ -57,7 +57,7 @@ pub(super) struct DeleteRecords {
 
 fn before(given: &str) -> Result<i64, String> {
     match given {
-        "end" | "-1" => Ok(EVERYTHING),
+        "end" | "-1" => Ok(HIGH_WATERMARK),
         number => match number.parse() {
             Ok(offset) if offset >= 0 => Ok(offset),
             _ => Err("must be a non-negative offset or 'end'".to_owned()),
@@ -100,31 +100,41 @@ impl DeleteRecords {
     pub(super) async fn run(self, client: &mut Client) -> Result<Outcome<Trimmed>, Failure> {
         let (cluster, wanted) = self.wanted(client).await?;
         let leaders = cluster.leaders();
-        for place in wanted.keys() {
-            cluster.leader(place)?;
+        for topic_partition in wanted.keys() {
+            cluster.leader(topic_partition)?;
         }
-        let starts = at(client, &leaders, wanted.keys(), EARLIEST).await?;
-        let ends = at(client, &leaders, wanted.keys(), LATEST).await?;
+        let starts = offsets_at(client, &leaders, wanted.keys(), EARLIEST).await?;
+        let ends = offsets_at(client, &leaders, wanted.keys(), LATEST).await?;
         let mut outcome = Outcome::new();
-        for (place, offset) in &wanted {
-            let found = |offsets: &BTreeMap<Place, Option<i64>>| {
-                offsets.get(place).copied().flatten().unwrap_or(0)
+        for (topic_partition, offset) in &wanted {
+            let found = |offsets: &BTreeMap<PartitionId, Option<i64>>| {
+                offsets.get(topic_partition).copied().flatten().unwrap_or(0)
             };
             let (start, end) = (found(&starts), found(&ends));
             let trimmed = if *offset > end {
-                let (topic, partition) = place;
-                Err(Failure::Refused(format!(
+                let (topic, partition) = topic_partition;
+                Err(Failure::Rejected(format!(
                     "offset {offset} is past the end of {topic}-{partition}, which is at {end}"
                 )))
             } else if self.dry_run {
-                let low = if *offset == EVERYTHING { end } else { *offset };
+                let low = if *offset == HIGH_WATERMARK {
+                    end
+                } else {
+                    *offset
+                };
                 Ok(low.max(start))
             } else {
-                delete(client, cluster.leader(place)?, place, *offset).await
+                delete(
+                    client,
+                    cluster.leader(topic_partition)?,
+                    topic_partition,
+                    *offset,
+                )
+                .await
             };
             outcome.put(trimmed.map(|low_watermark| Trimmed {
-                topic: place.0.clone(),
-                partition: place.1,
+                topic: topic_partition.0.clone(),
+                partition: topic_partition.1,
                 log_start_offset: start,
                 low_watermark,
                 deleted: !self.dry_run,
@@ -137,12 +147,12 @@ impl DeleteRecords {
     async fn wanted(
         &self,
         client: &mut Client,
-    ) -> Result<(Cluster, BTreeMap<Place, i64>), Failure> {
+    ) -> Result<(Cluster, BTreeMap<PartitionId, i64>), Failure> {
         if let Some(path) = &self.offset_json_file {
             let wanted = read(path)?;
             let mut topics: Vec<String> = wanted.keys().map(|(topic, _)| topic.clone()).collect();
             topics.dedup();
-            return Ok((Cluster::ask(client, Some(&topics)).await?, wanted));
+            return Ok((Cluster::load_checked(client, Some(&topics)).await?, wanted));
         }
         let (Some(topic), Some(offset)) = (&self.topic, self.before) else {
             return Err(Failure::Usage("TOPIC and --before are required".to_owned()));
@@ -152,14 +162,19 @@ impl DeleteRecords {
                 "--partition or --all-partitions is required".to_owned(),
             ));
         }
-        let cluster = Cluster::ask(client, Some(std::slice::from_ref(topic))).await?;
-        let places: Vec<Place> = if self.all_partitions {
-            cluster.of(topic).map(|(place, _)| place.clone()).collect()
+        let cluster = Cluster::load_checked(client, Some(std::slice::from_ref(topic))).await?;
+        let topic_partitions: Vec<PartitionId> = if self.all_partitions {
+            cluster
+                .partitions_of(topic)
+                .map(|(topic_partition, _)| topic_partition.clone())
+                .collect()
         } else {
             let partitions = self.partitions.iter();
             partitions.map(|p| (topic.clone(), *p)).collect()
         };
-        let wanted = places.into_iter().map(|place| (place, offset));
+        let wanted = topic_partitions
+            .into_iter()
+            .map(|topic_partition| (topic_partition, offset));
         Ok((cluster, wanted.collect()))
     }
 }
@@ -167,61 +182,61 @@ impl DeleteRecords {
 async fn delete(
     client: &mut Client,
     leader: &str,
-    place: &Place,
+    topic_partition: &PartitionId,
     offset: i64,
 ) -> Result<i64, Failure> {
     let partition = DeleteRecordsPartition::default()
-        .with_partition_index(place.1)
+        .with_partition_index(topic_partition.1)
         .with_offset(offset);
     let topic = DeleteRecordsTopic::default()
-        .with_name(TopicName(text(&place.0)))
+        .with_name(TopicName(str_bytes(&topic_partition.0)))
         .with_partitions(vec![partition]);
     let request = DeleteRecordsRequest::default()
         .with_topics(vec![topic])
-        .with_timeout_ms(client.patience_ms());
-    let answer = client.call(Some(leader), |_| request).await?;
-    let what = || format!("{}-{}", place.0, place.1);
-    let result = answer
+        .with_timeout_ms(client.timeout_ms());
+    let response = client.call(Some(leader), |_| request).await?;
+    let what = || format!("{}-{}", topic_partition.0, topic_partition.1);
+    let result = response
         .topics
         .first()
         .and_then(|topic| topic.partitions.first());
-    let result = result.ok_or_else(|| unanswered(&what()))?;
+    let result = result.ok_or_else(|| missing_result(&what()))?;
     check(result.error_code, what)?;
     Ok(result.low_watermark)
 }
 
 #[derive(Debug, Deserialize)]
-struct Asked {
-    partitions: Vec<AskedPartition>,
+struct OffsetFile {
+    partitions: Vec<OffsetFileEntry>,
 }
 
 #[derive(Debug, Deserialize)]
-struct AskedPartition {
+struct OffsetFileEntry {
     topic: String,
     partition: i32,
     offset: i64,
 }
 
-fn read(path: &Path) -> Result<BTreeMap<Place, i64>, Failure> {
-    let refuse = |why: &dyn std::fmt::Display| {
+fn read(path: &Path) -> Result<BTreeMap<PartitionId, i64>, Failure> {
+    let invalid = |why: &dyn std::fmt::Display| {
         Failure::Usage(format!("--offset-json-file {}: {why}", path.display()))
     };
-    let json = read_text(path, FILE_MIB_MAX).map_err(|error| refuse(&error))?;
-    let asked: Asked = serde_json::from_str(&json).map_err(|error| refuse(&error))?;
+    let json = read_text(path, FILE_MIB_MAX).map_err(|error| invalid(&error))?;
+    let file: OffsetFile = serde_json::from_str(&json).map_err(|error| invalid(&error))?;
     let mut wanted = BTreeMap::new();
-    for one in asked.partitions {
-        if one.offset < EVERYTHING {
-            return Err(refuse(&format!(
+    for one in file.partitions {
+        if one.offset < HIGH_WATERMARK {
+            return Err(invalid(&format!(
                 "invalid offset {} for {}-{}: must be non-negative, or -1 for the end",
                 one.offset, one.topic, one.partition
             )));
         }
-        let place = (one.topic, one.partition);
-        if wanted.contains_key(&place) {
-            let (topic, partition) = place;
-            return Err(refuse(&format!("{topic}-{partition} is listed twice")));
+        let topic_partition = (one.topic, one.partition);
+        if wanted.contains_key(&topic_partition) {
+            let (topic, partition) = topic_partition;
+            return Err(invalid(&format!("{topic}-{partition} is listed twice")));
         }
-        wanted.insert(place, one.offset);
+        wanted.insert(topic_partition, one.offset);
     }
     Ok(wanted)
 }

@@ -7,8 +7,8 @@ use serde::Serialize;
 
 use crate::client::Client;
 use crate::client::configs::{self, Source};
-use crate::client::ends::{EARLIEST, Isolation, LATEST, ask};
-use crate::client::topics::{Cluster, Held, Place};
+use crate::client::list_offsets::{EARLIEST, Isolation, LATEST, query_offsets};
+use crate::client::topics::{Cluster, PartitionId, PartitionMetadata};
 use crate::output::{Failure, Row, or_dash};
 
 /// Arguments of `fencepost topic list`.
@@ -55,7 +55,7 @@ impl Row for Listed {
 
 impl List {
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Listed>, Failure> {
-        let cluster = Cluster::look(client, None, false).await?;
+        let cluster = Cluster::load(client, None, false).await?;
         let topics = cluster.topics.iter();
         let shown = topics.filter(|(_, topic)| !(self.exclude_internal && topic.is_internal));
         Ok(shown.map(|(name, _)| listed(&cluster, name)).collect())
@@ -64,11 +64,16 @@ impl List {
 
 fn listed(cluster: &Cluster, name: &str) -> Listed {
     let topic = cluster.topics.get(name).cloned().unwrap_or_default();
-    let held: Vec<&Held> = cluster.of(name).map(|(_, held)| held).collect();
+    let metadata: Vec<&PartitionMetadata> = cluster
+        .partitions_of(name)
+        .map(|(_, metadata)| metadata)
+        .collect();
     Listed {
         topic: name.to_owned(),
-        partitions: held.len(),
-        replication_factor: held.first().map_or(0, |held| held.replicas.len()),
+        partitions: metadata.len(),
+        replication_factor: metadata
+            .first()
+            .map_or(0, |metadata| metadata.replicas.len()),
         topic_id: (!topic.id.is_nil()).then(|| topic.id.to_string()),
         is_internal: topic.is_internal,
         error_code: topic.code,
@@ -117,10 +122,10 @@ impl Row for Described {
 
 impl Describe {
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Described>, Failure> {
-        let cluster = Cluster::ask(client, named(&self.topics)).await?;
+        let cluster = Cluster::load_checked(client, topic_filter(&self.topics)).await?;
         let topics: Vec<String> = cluster.topics.keys().cloned().collect();
         let mut set: BTreeMap<String, BTreeMap<String, Option<String>>> = BTreeMap::new();
-        for config in configs::of(client, &topics, false).await? {
+        for config in configs::list_for_topics(client, &topics, false).await? {
             if config.source == Source::Topic {
                 let of_topic = set.entry(config.topic).or_default();
                 of_topic.insert(config.key, config.value);
@@ -135,7 +140,7 @@ impl Describe {
 }
 
 /// The topic filter; `None` selects all topics.
-fn named(topics: &[String]) -> Option<&[String]> {
+fn topic_filter(topics: &[String]) -> Option<&[String]> {
     (!topics.is_empty()).then_some(topics)
 }
 
@@ -198,35 +203,35 @@ impl Row for PartitionState {
 
 impl Partitions {
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<PartitionState>, Failure> {
-        let cluster = Cluster::ask(client, named(&self.topics)).await?;
+        let cluster = Cluster::load_checked(client, topic_filter(&self.topics)).await?;
         let leaders = cluster.leaders();
-        let places: Vec<&Place> = leaders.keys().collect();
+        let topic_partitions: Vec<&PartitionId> = leaders.keys().collect();
         let mut offsets = Vec::new();
         for (time, isolation) in [
             (EARLIEST, Isolation::ReadUncommitted),
             (LATEST, Isolation::ReadCommitted),
             (LATEST, Isolation::ReadUncommitted),
         ] {
-            let places = places.iter().copied();
-            offsets.push(ask(client, &leaders, places, time, isolation).await?);
+            let topic_partitions = topic_partitions.iter().copied();
+            offsets.push(query_offsets(client, &leaders, topic_partitions, time, isolation).await?);
         }
-        let of = |which: usize, place: &Place| {
-            let (code, offset) = offsets.get(which)?.get(place)?;
+        let of = |which: usize, topic_partition: &PartitionId| {
+            let (code, offset) = offsets.get(which)?.get(topic_partition)?;
             offset.filter(|_| *code == 0)
         };
         let rows = cluster
             .partitions
             .iter()
-            .map(|(place, held)| PartitionState {
-                topic: place.0.clone(),
-                partition: place.1,
-                leader: (held.leader >= 0).then_some(held.leader),
-                leader_epoch: (held.leader_epoch >= 0).then_some(held.leader_epoch),
-                replicas: held.replicas.clone(),
-                isr: held.in_sync.clone(),
-                log_start_offset: of(0, place),
-                last_stable_offset: of(1, place),
-                high_watermark: of(2, place),
+            .map(|(topic_partition, metadata)| PartitionState {
+                topic: topic_partition.0.clone(),
+                partition: topic_partition.1,
+                leader: (metadata.leader >= 0).then_some(metadata.leader),
+                leader_epoch: (metadata.leader_epoch >= 0).then_some(metadata.leader_epoch),
+                replicas: metadata.replicas.clone(),
+                isr: metadata.in_sync.clone(),
+                log_start_offset: of(0, topic_partition),
+                last_stable_offset: of(1, topic_partition),
+                high_watermark: of(2, topic_partition),
             });
         Ok(rows.collect())
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::client::Connect;
-use crate::client::admin::{Admin, AdminArgs, encoded};
+use crate::client::admin::{Admin, AdminArgs, url_encode};
 use crate::commands::health;
 use crate::output::{Failure, Format, Row, printable, render};
 
@@ -93,7 +93,7 @@ impl Finding {
 }
 
 /// Why the response of `/api/v1/stuck` may lack findings.
-async fn gap(admin: &Admin, found: &Value) -> Result<Option<String>, Failure> {
+async fn incomplete_reason(admin: &Admin, found: &Value) -> Result<Option<String>, Failure> {
     if let Some(broker) = found["missingBrokers"].get(0) {
         return Ok(Some(format!("broker {broker} did not respond")));
     }
@@ -104,7 +104,7 @@ async fn gap(admin: &Admin, found: &Value) -> Result<Option<String>, Failure> {
         return Ok(Some(format!("offline partitions: {count}")));
     }
     // The search does not report topics and groups whose files are corrupt.
-    let checks = health::ready(&admin.address, admin.patience).await?;
+    let checks = health::ready(&admin.address, admin.timeout).await?;
     let mut reasons = checks
         .into_iter()
         .filter_map(|it| Some((it.check, it.reason?)));
@@ -115,13 +115,13 @@ async fn gap(admin: &Admin, found: &Value) -> Result<Option<String>, Failure> {
 impl Explain {
     /// The filters as a query, and what to say if there is no finding.
     async fn scope(&self, admin: &Admin) -> Result<(String, String), Failure> {
-        if let Some(id) = self.transactional_id.as_deref().map(encoded) {
+        if let Some(id) = self.transactional_id.as_deref().map(url_encode) {
             let txn = admin.get(&format!("transactions/{id}")).await?;
             let (state, next) = (text(&txn["state"]), text(&txn["next"]["text"]));
-            let calm = format!("It is in state {state} and blocks no consumer. {next}");
-            return Ok((format!("&transactional_id={id}"), calm));
+            let all_clear = format!("It is in state {state} and blocks no consumer. {next}");
+            return Ok((format!("&transactional_id={id}"), all_clear));
         }
-        let Some(topic) = self.topic.as_deref().map(encoded) else {
+        let Some(topic) = self.topic.as_deref().map(url_encode) else {
             return Ok((String::new(), "No stuck consumers.".to_owned()));
         };
         // A mistyped name must not pass for a healthy one.
@@ -138,17 +138,17 @@ impl Explain {
 
     pub(super) async fn run(self, connect: &Connect, format: Format) -> Result<String, Failure> {
         let admin = self.admin.open_for(connect).await?;
-        let (filters, calm) = self.scope(&admin).await?;
+        let (filters, all_clear) = self.scope(&admin).await?;
         let is_exact = self.transactional_id.is_some() || self.partition.is_some();
         let age = self.min_age_ms.or(is_exact.then_some(0));
         let age = age.map(|it| format!("min_age_ms={it}")).unwrap_or_default();
         let found = admin.get(&format!("stuck?{age}{filters}")).await?;
         let findings: Vec<Finding> = admin.parse(found["findings"].clone())?;
-        let gap = gap(&admin, &found).await?;
-        let is_whole = gap.is_none();
+        let gap = incomplete_reason(&admin, &found).await?;
+        let is_complete = gap.is_none();
         let output = if matches!(format, Format::Table | Format::Wide) {
-            let calm = (findings.is_empty() && is_whole).then_some(calm);
-            let lines = findings.iter().flat_map(Finding::lines).chain(calm);
+            let all_clear = (findings.is_empty() && is_complete).then_some(all_clear);
+            let lines = findings.iter().flat_map(Finding::lines).chain(all_clear);
             lines.map(|line| printable(&line) + "\n").collect()
         } else {
             render(&findings, format)?
@@ -157,12 +157,12 @@ impl Explain {
             (0, None) => Ok(output),
             (0, Some(gap)) => {
                 let why = format!("the search is incomplete: {gap}");
-                Err(Failure::Inconclusive(why).after(output))
+                Err(Failure::Inconclusive(why).with_output(output))
             }
             (count, _) => {
-                let also = if is_whole { "" } else { " or more" };
+                let also = if is_complete { "" } else { " or more" };
                 let why = format!("transactions that block consumers: {count}{also}");
-                Err(Failure::Refused(why).after(output))
+                Err(Failure::Rejected(why).with_output(output))
             }
         }
     }

@@ -6,10 +6,10 @@ use clap::{ArgGroup, Args};
 use serde::Serialize;
 
 use super::ids;
-use super::partitions::{self, Writer};
+use super::partitions::{self, ActiveProducer};
 use crate::client::Client;
 use crate::client::configs;
-use crate::client::topics::{Cluster, Place};
+use crate::client::topics::{Cluster, PartitionId};
 use crate::output::{Failure, Format, Row, check, render};
 
 /// Milliseconds of a minute.
@@ -74,31 +74,35 @@ impl Row for Hanging {
 }
 
 /// Prints the hanging transactions and fails if there are any, so cron jobs can use the exit code.
-pub(super) fn found(hanging: &[Hanging], format: Format) -> Result<String, Failure> {
+pub(super) fn report(hanging: &[Hanging], format: Format) -> Result<String, Failure> {
     let output = render(hanging, format)?;
     match hanging.len() {
         0 => Ok(output),
-        1 => Err(Failure::Refused("found 1 hanging transaction".to_owned()).after(output)),
-        count => Err(Failure::Refused(format!("found {count} hanging transactions")).after(output)),
+        1 => Err(Failure::Rejected("found 1 hanging transaction".to_owned()).with_output(output)),
+        count => Err(
+            Failure::Rejected(format!("found {count} hanging transactions")).with_output(output),
+        ),
     }
 }
 
 impl FindHanging {
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Hanging>, Failure> {
         let topics = self.topic.clone().map(|topic| vec![topic]);
-        let cluster = Cluster::ask(client, topics.as_deref()).await?;
-        let places = self.places(&cluster)?;
-        let mut hanging = self.open(client, &cluster, places).await?;
+        let cluster = Cluster::load_checked(client, topics.as_deref()).await?;
+        let topic_partitions = self.selected_partitions(&cluster)?;
+        let mut hanging = self
+            .open_transactions(client, &cluster, topic_partitions)
+            .await?;
         // The open transactions of a mirror have their coordinator in the source cluster.
         let topics: BTreeSet<String> = hanging.iter().map(|open| open.topic.clone()).collect();
-        let configs = configs::of_each(client, &Vec::from_iter(topics)).await?;
+        let configs = configs::by_topic(client, &Vec::from_iter(topics)).await?;
         hanging.retain(|open| !configs[&open.topic].as_ref().is_ok_and(configs::is_mirror));
         let producers: BTreeSet<i64> = hanging.iter().map(|open| open.producer_id).collect();
         if producers.is_empty() {
             return Ok(hanging);
         }
         let producers: Vec<i64> = producers.into_iter().collect();
-        let mut known: BTreeMap<i64, BTreeSet<Place>> = BTreeMap::new();
+        let mut known: BTreeMap<i64, BTreeSet<PartitionId>> = BTreeMap::new();
         for listed in ids::of_producers(client, &producers).await? {
             let state = ids::describe(client, &listed.transactional_id).await?;
             if ids::is_missing(&state) {
@@ -107,81 +111,90 @@ impl FindHanging {
             // Without the coordinator's state, the transaction cannot be called hanging.
             let id = &listed.transactional_id;
             check(state.error_code, || format!("transactional ID {id}"))?;
-            let places = known.entry(listed.producer_id).or_default();
+            let topic_partitions = known.entry(listed.producer_id).or_default();
             for topic in &state.topics {
                 let name = topic.topic.to_string();
-                places.extend(topic.partitions.iter().map(|p| (name.clone(), *p)));
+                topic_partitions.extend(topic.partitions.iter().map(|p| (name.clone(), *p)));
             }
         }
         hanging.retain(|open| {
-            let place = (open.topic.clone(), open.partition);
+            let topic_partition = (open.topic.clone(), open.partition);
             let known = known.get(&open.producer_id);
-            !known.is_some_and(|places| places.contains(&place))
+            !known.is_some_and(|topic_partitions| topic_partitions.contains(&topic_partition))
         });
         // The coordinators were queried after the partitions. Check the partitions again to exclude
         // transactions that completed in between.
-        let places: BTreeSet<Place> = hanging.iter().map(Hanging::place).collect();
-        let places = places.into_iter().collect();
-        let now = self.open(client, &cluster, places).await?;
-        hanging.retain(|open| now.iter().any(|one| one.is(open)));
+        let topic_partitions: BTreeSet<PartitionId> =
+            hanging.iter().map(Hanging::topic_partition).collect();
+        let topic_partitions = topic_partitions.into_iter().collect();
+        let now = self
+            .open_transactions(client, &cluster, topic_partitions)
+            .await?;
+        hanging.retain(|open| now.iter().any(|one| one.is_same(open)));
         Ok(hanging)
     }
 
     /// Open transactions whose last write is older than the timeout.
-    async fn open(
+    async fn open_transactions(
         &self,
         client: &mut Client,
         cluster: &Cluster,
-        places: Vec<Place>,
+        topic_partitions: Vec<PartitionId>,
     ) -> Result<Vec<Hanging>, Failure> {
         let mut found = Vec::new();
-        for place in places {
+        for topic_partition in topic_partitions {
             let address = match self.broker_id {
                 Some(id) => cluster.broker(id)?,
-                None => cluster.leader(&place)?,
+                None => cluster.leader(&topic_partition)?,
             };
             let now_ms = client.now_ms();
-            let open = partitions::producers(client, address, &place).await?;
-            let open = open.iter().filter_map(|one| one.opened(&place, now_ms));
+            let open = partitions::producers(client, address, &topic_partition).await?;
+            let open = open
+                .iter()
+                .filter_map(|one| one.open_transaction(&topic_partition, now_ms));
             let timeout_ms = self.max_transaction_timeout.saturating_mul(MINUTE_MS);
             found.extend(open.filter(|one| now_ms - one.last_timestamp > timeout_ms));
         }
         Ok(found)
     }
 
-    fn places(&self, cluster: &Cluster) -> Result<Vec<Place>, Failure> {
+    fn selected_partitions(&self, cluster: &Cluster) -> Result<Vec<PartitionId>, Failure> {
         // A broker that is down, or a mistyped ID, must not pass for one without findings.
         self.broker_id.map(|id| cluster.broker(id)).transpose()?;
         if let (Some(topic), Some(partition)) = (&self.topic, self.partition) {
-            let place = (topic.clone(), partition);
-            cluster.leader(&place)?;
-            return Ok(vec![place]);
+            let topic_partition = (topic.clone(), partition);
+            cluster.leader(&topic_partition)?;
+            return Ok(vec![topic_partition]);
         }
-        let here = |replicas: &[i32]| self.broker_id.is_none_or(|id| replicas.contains(&id));
-        let places = cluster.partitions.iter();
-        let places = places.filter(|(_, held)| here(&held.replicas));
-        Ok(places.map(|(place, _)| place.clone()).collect())
+        let is_on_broker =
+            |replicas: &[i32]| self.broker_id.is_none_or(|id| replicas.contains(&id));
+        let topic_partitions = cluster.partitions.iter();
+        let topic_partitions =
+            topic_partitions.filter(|(_, metadata)| is_on_broker(&metadata.replicas));
+        Ok(topic_partitions
+            .map(|(topic_partition, _)| topic_partition.clone())
+            .collect())
     }
 }
 
 impl Hanging {
-    fn place(&self) -> Place {
+    fn topic_partition(&self) -> PartitionId {
         (self.topic.clone(), self.partition)
     }
 
     /// Whether it is the same transaction.
-    fn is(&self, other: &Self) -> bool {
+    fn is_same(&self, other: &Self) -> bool {
         let of = |one: &Self| (one.partition, one.producer_id, one.start_offset);
         self.topic == other.topic && of(self) == of(other)
     }
 }
 
-impl Writer {
+impl ActiveProducer {
     /// The producer's open transaction on a partition, if any.
-    fn opened(&self, place: &Place, now_ms: i64) -> Option<Hanging> {
+    fn open_transaction(&self, topic_partition: &PartitionId, now_ms: i64) -> Option<Hanging> {
         Some(Hanging {
-            topic: place.0.clone(),
-            partition: place.1,
+            topic: topic_partition.0.clone(),
+            partition: topic_partition.1,
             producer_id: self.producer_id,
             producer_epoch: self.producer_epoch,
             coordinator_epoch: self.latest_coordinator_epoch,

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use store_adapter::runtime::Env;
 
-use crate::client::admin::{AdminArgs, encoded};
+use crate::client::admin::{AdminArgs, url_encode};
 use crate::client::{Connect, http};
-use crate::output::{Failure, Format, Row, complain, printable, render};
+use crate::output::{Failure, Format, Row, print_diagnostic, printable, render};
 use crate::signals::Signals;
 
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
@@ -78,7 +78,7 @@ pub(super) struct History {
 impl History {
     pub(super) async fn run(self, connect: &Connect) -> Result<Vec<Transition>, Failure> {
         let admin = self.admin.open_for(connect).await?;
-        let id = encoded(&self.transactional_id);
+        let id = url_encode(&self.transactional_id);
         let path = format!("transactions/{id}/history?limit={}", self.limit);
         let history = admin.get(&path).await?;
         let mut rows: Vec<Transition> = admin.parse(history["transitions"].clone())?;
@@ -118,7 +118,7 @@ struct Printer {
     rest: Vec<u8>,
     last_id: Option<String>,
     /// Transitions that are still wanted.
-    left: u64,
+    remaining: u64,
 }
 
 impl Printer {
@@ -133,8 +133,8 @@ impl Printer {
             let field = |name| event.lines().find_map(|line| line.strip_prefix(name));
             match (field("event: "), field("data: ").map(serde_json::from_str)) {
                 (Some("transition"), Some(Ok(transition))) => self.print(transition)?,
-                (Some("reset"), _) => complain(&"some transitions were missed"),
-                (Some("ready"), _) => complain(&"watching for transitions"),
+                (Some("reset"), _) => print_diagnostic(&"some transitions were missed"),
+                (Some("ready"), _) => print_diagnostic(&"watching for transitions"),
                 _ => {}
             }
             self.last_id = field("id: ").map(str::to_owned).or(self.last_id.take());
@@ -153,8 +153,8 @@ impl Printer {
             format => render(&[it], format).unwrap_or_default(),
         };
         let is_read = io::stdout().write_all(text.as_bytes()).is_ok();
-        self.left = if is_read { self.left - 1 } else { 0 };
-        if self.left == 0 {
+        self.remaining = if is_read { self.remaining - 1 } else { 0 };
+        if self.remaining == 0 {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
@@ -165,7 +165,7 @@ impl Printer {
 impl Watch {
     pub(super) async fn run(self, connect: &Connect, format: Format) -> Result<String, Failure> {
         let mut signals = Signals::new()
-            .map_err(|error| Failure::Refused(format!("failed to handle signals: {error}")))?;
+            .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
         tokio::select! {
             _ = signals.next() => Ok(String::new()),
             ended = self.follow(connect, format) => ended.map(|()| String::new()),
@@ -181,7 +181,7 @@ impl Watch {
         let all = filters
             .into_iter()
             .chain(self.state.iter().map(|it| ("state", Some(it))));
-        let all = all.filter_map(|(name, value)| Some(format!("{name}={}", encoded(value?))));
+        let all = all.filter_map(|(name, value)| Some(format!("{name}={}", url_encode(value?))));
         format!("events/transactions?{}", all.collect::<Vec<_>>().join("&"))
     }
 
@@ -193,11 +193,11 @@ impl Watch {
         let mut is_down = false;
         let mut printer = Printer {
             format,
-            left: self.count.unwrap_or(u64::MAX),
+            remaining: self.count.unwrap_or(u64::MAX),
             ..Printer::default()
         };
         loop {
-            let mut head = admin.head(Method::GET, &self.path());
+            let mut head = admin.request_builder(Method::GET, &self.path());
             if let Some(id) = &printer.last_id {
                 head = head.header("last-event-id", id);
             }
@@ -205,16 +205,16 @@ impl Watch {
             let take = |chunk: &[u8]| printer.take(chunk);
             let ended = http::stream(&admin.address, (head, String::new()), u64::MAX, take).await;
             match (ended, printer.last_id.is_some()) {
-                _ if printer.left == 0 => return Ok(()),
+                _ if printer.remaining == 0 => return Ok(()),
                 (Ok((200, _)), true) => {
                     is_down = false;
-                    complain(&"the stream ended; reconnecting");
+                    print_diagnostic(&"the stream ended; reconnecting");
                 }
                 // A proxy in front of a restarting broker responds with 502 or 504.
                 (ended @ (Ok((500.., _)) | Err(_)), true) => {
                     let why = ended.map_or_else(|it| it, |it| admin.failure(it.0, &printer.rest));
                     if !std::mem::replace(&mut is_down, true) {
-                        complain(&format!("warning: {why}; retrying"));
+                        print_diagnostic(&format!("warning: {why}; retrying"));
                     }
                 }
                 (Ok((status, _)), _) => return Err(admin.failure(status, &printer.rest)),

@@ -10,8 +10,8 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use super::or_none;
-use crate::client::topics::text;
-use crate::client::{Client, Key};
+use crate::client::topics::str_bytes;
+use crate::client::{Client, CoordinatorKey};
 use crate::output::{Failure, Row, check};
 
 /// TRANSACTIONAL_ID_NOT_FOUND.
@@ -123,24 +123,24 @@ async fn list(
             }
             match &filter.transactional_id_pattern {
                 Some(pattern) if version >= 2 => {
-                    request.transactional_id_pattern = Some(text(pattern));
+                    request.transactional_id_pattern = Some(str_bytes(pattern));
                 }
                 Some(_) => unsupported = Some("--transactional-id-pattern"),
                 None => {}
             }
             request
         };
-        let code = |answer: &ListTransactionsResponse| answer.error_code;
-        let answer = client.call_loaded(&address, build, code).await?;
+        let code = |response: &ListTransactionsResponse| response.error_code;
+        let response = client.call_when_loaded(&address, build, code).await?;
         if let Some(flag) = unsupported {
-            return Err(Failure::Refused(format!(
+            return Err(Failure::Rejected(format!(
                 "{address} does not support {flag}"
             )));
         }
-        check(answer.error_code, || {
+        check(response.error_code, || {
             format!("failed to list transactions on {address}")
         })?;
-        rows.extend(answer.transaction_states.iter().map(|one| Listed {
+        rows.extend(response.transaction_states.iter().map(|one| Listed {
             transactional_id: one.transactional_id.to_string(),
             coordinator,
             producer_id: one.producer_id.0,
@@ -205,7 +205,7 @@ impl Row for Described {
 impl Describe {
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Described>, Failure> {
         let id = &self.transactional_id;
-        let (coordinator_id, _) = client.coordinator(Key::Transaction(id)).await?;
+        let (coordinator_id, _) = client.coordinator(CoordinatorKey::Transaction(id)).await?;
         let state = describe(client, id).await?;
         check(state.error_code, || format!("transactional ID {id}"))?;
         let start = state.transaction_start_time_ms;
@@ -227,34 +227,34 @@ impl Describe {
 
 /// Partitions of a transaction as `topic-partition`, in order.
 fn partitions(state: &TransactionState) -> Vec<String> {
-    let mut places: Vec<(&str, i32)> = state
+    let mut topic_partitions: Vec<(&str, i32)> = state
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|p| (topic.topic.as_str(), *p)))
         .collect();
-    places.sort_unstable();
-    let names = places.iter();
+    topic_partitions.sort_unstable();
+    let names = topic_partitions.iter();
     names.map(|(topic, p)| format!("{topic}-{p}")).collect()
 }
 
 /// The coordinator's state for an ID. An unknown ID is reported in the state's error code.
 pub(super) async fn describe(client: &mut Client, id: &str) -> Result<TransactionState, Failure> {
-    let code = |answer: &DescribeTransactionsResponse| {
-        let first = answer.transaction_states.first();
+    let code = |response: &DescribeTransactionsResponse| {
+        let first = response.transaction_states.first();
         first.map_or(0, |state| state.error_code)
     };
-    let answer = client
+    let response = client
         .call_coordinator(
-            Key::Transaction(id),
+            CoordinatorKey::Transaction(id),
             |_| {
-                let ids = vec![TransactionalId(text(id))];
+                let ids = vec![TransactionalId(str_bytes(id))];
                 DescribeTransactionsRequest::default().with_transactional_ids(ids)
             },
             code,
         )
         .await?;
-    let state = answer.transaction_states.into_iter().next();
-    state.ok_or_else(|| Failure::Refused(format!("the response omits transactional ID {id}")))
+    let state = response.transaction_states.into_iter().next();
+    state.ok_or_else(|| Failure::Rejected(format!("the response omits transactional ID {id}")))
 }
 
 /// Whether the coordinator has no such id.
@@ -305,36 +305,36 @@ impl ForceTerminate {
         let id = &self.transactional_id;
         let state = describe(client, id).await?;
         check(state.error_code, || format!("transactional ID {id}"))?;
-        let mut answer = begin(client, id, state.transaction_timeout_ms).await?;
-        if answer.error_code == INVALID_TIMEOUT {
-            answer = begin(client, id, TIMEOUT_ALLOWED_MS).await?;
+        let mut response = init_producer_id(client, id, state.transaction_timeout_ms).await?;
+        if response.error_code == INVALID_TIMEOUT {
+            response = init_producer_id(client, id, TIMEOUT_ALLOWED_MS).await?;
         }
-        check(answer.error_code, || format!("transactional ID {id}"))?;
+        check(response.error_code, || format!("transactional ID {id}"))?;
         Ok(vec![Terminated {
             transactional_id: id.clone(),
-            producer_id: answer.producer_id.0,
-            producer_epoch: answer.producer_epoch,
+            producer_id: response.producer_id.0,
+            producer_epoch: response.producer_epoch,
         }])
     }
 }
 
 /// Sends InitProducerId for `id` as a new producer.
-async fn begin(
+async fn init_producer_id(
     client: &mut Client,
     id: &str,
     timeout_ms: i32,
 ) -> Result<InitProducerIdResponse, Failure> {
     client
         .call_coordinator(
-            Key::Transaction(id),
+            CoordinatorKey::Transaction(id),
             |_| {
                 InitProducerIdRequest::default()
-                    .with_transactional_id(Some(TransactionalId(text(id))))
+                    .with_transactional_id(Some(TransactionalId(str_bytes(id))))
                     .with_transaction_timeout_ms(timeout_ms)
                     .with_producer_id(ProducerId(-1))
                     .with_producer_epoch(-1)
             },
-            |answer: &InitProducerIdResponse| answer.error_code,
+            |response: &InitProducerIdResponse| response.error_code,
         )
         .await
 }

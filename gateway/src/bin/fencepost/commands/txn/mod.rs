@@ -65,7 +65,7 @@ impl Txn {
             Verb::List(verb) => render(&verb.run(client).await?, format),
             Verb::Describe(verb) => render(&verb.run(client).await?, format),
             Verb::DescribeProducers(verb) => render(&verb.run(client).await?, format),
-            Verb::FindHanging(verb) => hanging::found(&verb.run(client).await?, format),
+            Verb::FindHanging(verb) => hanging::report(&verb.run(client).await?, format),
             Verb::Abort(verb) => render(&verb.run(client).await?, format),
             Verb::ForceTerminate(verb) => render(&verb.run(client).await?, format),
             Verb::Explain(verb) => verb.run(&self.connect, format).await,
@@ -80,7 +80,7 @@ impl Verb {
         match self {
             Self::List(_) => help::<ids::Listed>(),
             Self::Describe(_) => help::<ids::Described>(),
-            Self::DescribeProducers(_) => help::<partitions::Writer>(),
+            Self::DescribeProducers(_) => help::<partitions::ActiveProducer>(),
             Self::FindHanging(_) => help::<hanging::Hanging>(),
             Self::Abort(_) => help::<partitions::Aborted>(),
             Self::ForceTerminate(_) => help::<ids::Terminated>(),

@@ -13,15 +13,15 @@ use serde::Serialize;
 
 use super::ids::ongoing;
 use super::or_none;
-use crate::client::topics::{Cluster, Place, omitted, text};
-use crate::client::{Client, RETRY_PAUSE};
-use crate::output::{Failure, Row, check, complain};
+use crate::client::topics::{Cluster, PartitionId, omitted_error, str_bytes};
+use crate::client::{Client, RETRY_BACKOFF};
+use crate::output::{Failure, Row, check, print_diagnostic};
 
 /// Transient errors after which an abort has had no effect: `NOT_LEADER_OR_FOLLOWER (6)`,
 /// `COORDINATOR_LOAD_IN_PROGRESS (14)` and `COORDINATOR_NOT_AVAILABLE (15)`.
 /// `CONCURRENT_TRANSACTIONS (51)` is not retried: the coordinator is ending the transaction,
 /// possibly with a commit.
-const PASSES: [i16; 3] = [6, 14, 15];
+const RETRIABLE_ERRORS: [i16; 3] = [6, 14, 15];
 
 /// Arguments of `fencepost txn describe-producers`.
 #[derive(Debug, Clone, Args)]
@@ -40,7 +40,7 @@ pub(super) struct DescribeProducers {
 /// A producer, in the columns of `kafka-transactions describe-producers`.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Writer {
+pub(super) struct ActiveProducer {
     pub(super) producer_id: i64,
     pub(super) producer_epoch: i32,
     pub(super) latest_coordinator_epoch: i32,
@@ -49,7 +49,7 @@ pub(super) struct Writer {
     pub(super) current_transaction_start_offset: Option<i64>,
 }
 
-impl Row for Writer {
+impl Row for ActiveProducer {
     const HEADINGS: &'static [&'static str] = &[
         "PRODUCER-ID",
         "PRODUCER-EPOCH",
@@ -71,7 +71,7 @@ impl Row for Writer {
     }
 }
 
-impl Writer {
+impl ActiveProducer {
     fn of(state: &ProducerState) -> Self {
         let start = state.current_txn_start_offset;
         Self {
@@ -91,14 +91,14 @@ impl Writer {
 }
 
 impl DescribeProducers {
-    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Writer>, Failure> {
-        let place = (self.topic.clone(), self.partition);
-        let cluster = Cluster::ask(client, Some(&[self.topic])).await?;
+    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<ActiveProducer>, Failure> {
+        let topic_partition = (self.topic.clone(), self.partition);
+        let cluster = Cluster::load_checked(client, Some(&[self.topic])).await?;
         let address = match self.broker_id {
             Some(id) => cluster.broker(id)?,
-            None => cluster.leader(&place)?,
+            None => cluster.leader(&topic_partition)?,
         };
-        producers(client, address, &place).await
+        producers(client, address, &topic_partition).await
     }
 }
 
@@ -106,20 +106,24 @@ impl DescribeProducers {
 pub(super) async fn producers(
     client: &mut Client,
     address: &str,
-    place: &Place,
-) -> Result<Vec<Writer>, Failure> {
-    let (topic, partition) = place;
-    let asked = TopicRequest::default()
-        .with_name(TopicName(text(topic)))
+    topic_partition: &PartitionId,
+) -> Result<Vec<ActiveProducer>, Failure> {
+    let (topic, partition) = topic_partition;
+    let requested = TopicRequest::default()
+        .with_name(TopicName(str_bytes(topic)))
         .with_partition_indexes(vec![*partition]);
-    let request = DescribeProducersRequest::default().with_topics(vec![asked]);
-    let answer = client.call(Some(address), |_| request).await?;
-    let found = answer.topics.first().and_then(|it| it.partitions.first());
-    let found = found.ok_or_else(|| omitted(place))?;
+    let request = DescribeProducersRequest::default().with_topics(vec![requested]);
+    let response = client.call(Some(address), |_| request).await?;
+    let found = response.topics.first().and_then(|it| it.partitions.first());
+    let found = found.ok_or_else(|| omitted_error(topic_partition))?;
     check(found.error_code, || {
         format!("failed to describe the producers of {topic}-{partition}")
     })?;
-    let mut rows: Vec<_> = found.active_producers.iter().map(Writer::of).collect();
+    let mut rows: Vec<_> = found
+        .active_producers
+        .iter()
+        .map(ActiveProducer::of)
+        .collect();
     rows.sort_by_key(|producer| producer.producer_id);
     Ok(rows)
 }
@@ -192,37 +196,39 @@ impl Row for Aborted {
 impl Abort {
     /// Retries on transient errors. Each attempt looks up the leader and the transaction again.
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Aborted>, Failure> {
-        let late = client.monotonic() + client.patience();
+        let deadline = client.monotonic() + client.timeout();
         loop {
-            let (aborted, code) = self.once(client).await?;
-            if !PASSES.contains(&code) || client.monotonic() >= late {
+            let (aborted, code) = self.try_abort(client).await?;
+            if !RETRIABLE_ERRORS.contains(&code) || client.monotonic() >= deadline {
                 check(code, || {
                     let (topic, partition) = (&aborted.topic, aborted.partition);
                     format!("failed to abort the transaction on {topic}-{partition}")
                 })?;
                 return Ok(vec![aborted]);
             }
-            client.pause(RETRY_PAUSE).await;
+            client.sleep(RETRY_BACKOFF).await;
         }
     }
 
     /// Makes one attempt. Returns the transaction and the first error code, or `NONE (0)`.
-    async fn once(&self, client: &mut Client) -> Result<(Aborted, i16), Failure> {
+    async fn try_abort(&self, client: &mut Client) -> Result<(Aborted, i16), Failure> {
         let topics = [self.topic.clone()];
-        let cluster = Cluster::ask(client, Some(&topics)).await?;
+        let cluster = Cluster::load_checked(client, Some(&topics)).await?;
         let leader = cluster.leader(&(self.topic.clone(), self.partition))?;
-        let aborted = self.named(client, leader).await?;
+        let aborted = self.resolve_transaction(client, leader).await?;
         let producer = (aborted.producer_id, aborted.producer_epoch);
         // With only a marker, the producer could still commit the rest of the transaction.
         if self.start_offset.is_some()
             && let Some(owner) = ongoing(client, producer, (&self.topic, self.partition)).await?
         {
             owner.run(client).await?;
-            complain(&"the transaction was ongoing; fenced its producer and aborted all of it");
+            print_diagnostic(
+                &"the transaction was ongoing; fenced its producer and aborted all of it",
+            );
             return Ok((aborted, 0));
         }
         let topic = WritableTxnMarkerTopic::default()
-            .with_name(TopicName(text(&aborted.topic)))
+            .with_name(TopicName(str_bytes(&aborted.topic)))
             .with_partition_indexes(vec![aborted.partition]);
         let marker = WritableTxnMarker::default()
             .with_producer_id(ProducerId(aborted.producer_id))
@@ -231,29 +237,33 @@ impl Abort {
             .with_coordinator_epoch(aborted.coordinator_epoch)
             .with_topics(vec![topic]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
-        let answer = client.call(Some(leader), |_| request).await?;
-        let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
+        let response = client.call(Some(leader), |_| request).await?;
+        let topics = response.markers.iter().flat_map(|marker| &marker.topics);
         let result = topics.flat_map(|topic| &topic.partitions).next();
-        let result = result.ok_or_else(|| omitted(&(self.topic.clone(), self.partition)))?;
+        let result = result.ok_or_else(|| omitted_error(&(self.topic.clone(), self.partition)))?;
         Ok((aborted, result.error_code))
     }
 
     /// The transaction that the arguments name.
-    async fn named(&self, client: &mut Client, leader: &str) -> Result<Aborted, Failure> {
-        let place = (self.topic.clone(), self.partition);
+    async fn resolve_transaction(
+        &self,
+        client: &mut Client,
+        leader: &str,
+    ) -> Result<Aborted, Failure> {
+        let topic_partition = (self.topic.clone(), self.partition);
         let (producer_id, producer_epoch, coordinator_epoch) =
             if let Some(start) = self.start_offset {
-                let open = producers(client, leader, &place).await?;
+                let open = producers(client, leader, &topic_partition).await?;
                 let mut open = open.iter();
                 let begun = open.find(|one| one.current_transaction_start_offset == Some(start));
                 let begun = begun.ok_or_else(|| {
-                    let (topic, partition) = &place;
-                    Failure::Refused(format!(
+                    let (topic, partition) = &topic_partition;
+                    Failure::Rejected(format!(
                         "no open transaction starts at offset {start} on {topic}-{partition}"
                     ))
                 })?;
                 let epoch = i16::try_from(begun.producer_epoch);
-                let epoch = epoch.map_err(|error| Failure::Refused(error.to_string()))?;
+                let epoch = epoch.map_err(|error| Failure::Rejected(error.to_string()))?;
                 (begun.producer_id, epoch, begun.coordinator_epoch())
             } else {
                 let named = self
@@ -265,8 +275,8 @@ impl Abort {
                 (id, epoch, coordinator.max(0))
             };
         Ok(Aborted {
-            topic: place.0,
-            partition: place.1,
+            topic: topic_partition.0,
+            partition: topic_partition.1,
             producer_id,
             producer_epoch,
             coordinator_epoch,

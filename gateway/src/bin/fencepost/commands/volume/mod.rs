@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use store_adapter::volume::PosixVolume;
 
-use super::health::{Checked, State};
+use super::health::{CheckResult, State};
 use crate::arguments::data_dir_or_default;
 use crate::output::{Failure, Format, help, render};
 
@@ -44,10 +44,10 @@ impl VolumeCommand {
     pub(crate) fn run(self) -> Result<String, Failure> {
         let Verb::Check(check) = self.verb;
         if check.format == Format::Help {
-            return help::<Checked>();
+            return help::<CheckResult>();
         }
         let failed =
-            |error: store_adapter::volume::VolumeError| Failure::Refused(error.to_string());
+            |error: store_adapter::volume::VolumeError| Failure::Rejected(error.to_string());
         let data_dir = data_dir_or_default(check.data_dir);
         let mut mounts = Vec::new();
         let mut open = |dir: &PathBuf| {
@@ -62,7 +62,7 @@ impl VolumeCommand {
         let shown = render(&checks, check.format)?;
         if checks.iter().any(|check| check.state == State::Failed) {
             let why = format!("{} is not safe as a shared volume", data_dir.display());
-            return Err(Failure::Refused(why).after(shown));
+            return Err(Failure::Rejected(why).with_output(shown));
         }
         Ok(shown)
     }

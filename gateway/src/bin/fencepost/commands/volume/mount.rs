@@ -4,19 +4,19 @@ use std::path::Path;
 
 use store_adapter::volume::posix::Mount;
 
-use crate::commands::health::{Checked, State};
+use crate::commands::health::{CheckResult, State};
 
-pub(super) fn check(dir: &Path, mount: Option<&Mount>) -> Checked {
+pub(super) fn check(dir: &Path, mount: Option<&Mount>) -> CheckResult {
     let unknown = "failed to read the type of the file system".to_owned();
-    let (state, reason) = mount.map_or((State::Degraded, unknown), judge);
-    Checked {
+    let (state, reason) = mount.map_or((State::Degraded, unknown), classify);
+    CheckResult {
         check: "mount".to_owned(),
         state,
         reason: Some(format!("{}: {reason}", dir.display())),
     }
 }
 
-fn judge(mount: &Mount) -> (State, String) {
+fn classify(mount: &Mount) -> (State, String) {
     let kind = mount.kind.as_str();
     if mount.is_unsafe_to_share() {
         let options = Mount::NFS_OPTIONS;

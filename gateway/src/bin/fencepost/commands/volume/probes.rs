@@ -7,79 +7,79 @@ use std::time::Duration;
 use bytes::Bytes;
 use store_adapter::volume::{Volume, VolumeError, VolumePath, block_on};
 
-use crate::commands::health::{Checked, State};
+use crate::commands::health::{CheckResult, State};
 
 /// How often each probe is repeated.
-const ROUNDS: u32 = 100;
+const REPETITIONS: u32 = 100;
 /// Longer than the granularity of file timestamps on a Linux server.
 const TICK: Duration = Duration::from_millis(20);
 
 /// Whether the guarantee held.
 type Outcome = Result<bool, VolumeError>;
 
-struct Lab<'a> {
+struct Prober<'a> {
     own: &'a dyn Volume,
     other: &'a dyn Volume,
     dir: VolumePath,
 }
 
-type Probe<'a> = fn(&Lab<'a>, &VolumePath) -> Outcome;
+type Probe<'a> = fn(&Prober<'a>, &VolumePath) -> Outcome;
 
 /// Each probe's name and function, and the severity and message of its failure.
 fn probes<'a>() -> [(&'static str, Probe<'a>, State, &'static str); 9] {
     [
         (
             "sync",
-            Lab::sync,
+            Prober::sync,
             State::Failed,
             "a synced file cannot be read back; are both paths the same directory?",
         ),
         (
             "exclusive-create",
-            Lab::race,
+            Prober::exclusive_create,
             State::Failed,
             "two creations of one file both succeeded",
         ),
         (
             "new-file",
-            Lab::appear,
+            Prober::new_file,
             State::Failed,
             "a new file still appears to be missing",
         ),
         (
             "replace",
-            Lab::replace,
+            Prober::replace,
             State::Failed,
             "a replaced file still has its old content",
         ),
         (
             "replace-open",
-            Lab::replace_open,
+            Prober::replace_open,
             State::Failed,
             "a file is missing or incomplete while it is replaced; two NFS mounts on one host \
              need nosharecache",
         ),
         (
             "overwrite",
-            Lab::overwrite,
+            Prober::overwrite,
             State::Failed,
             "a closed file still has its old content",
         ),
         (
             "remove",
-            Lab::remove,
+            Prober::remove,
             State::Failed,
             "a removed file can still be renamed",
         ),
         (
             "listing",
-            Lab::list,
+            Prober::list,
             State::Failed,
             "a listing after a change lacks a file",
         ),
         (
             "case",
-            Lab::case,
+            Prober::case,
             State::Degraded,
             "names ignore case; in a cluster, no two group ids may differ only by case",
         ),
@@ -87,41 +87,41 @@ fn probes<'a>() -> [(&'static str, Probe<'a>, State, &'static str); 9] {
 }
 
 /// Runs every probe in a new directory, and removes it.
-pub(super) fn run(own: &dyn Volume, other: &dyn Volume) -> Result<Vec<Checked>, VolumeError> {
+pub(super) fn run(own: &dyn Volume, other: &dyn Volume) -> Result<Vec<CheckResult>, VolumeError> {
     // Brokers ignore names that begin with a tilde.
     let dir = VolumePath::root().join(&format!("~check-{}", getrandom::u64().unwrap_or(0)));
     block_on(own.create_dir_all(&dir))?;
-    let lab = Lab { own, other, dir };
-    let checks = probes().map(|(name, probe, severity, broken)| {
-        let rounds =
-            (0..ROUNDS).map(|round| probe(&lab, &lab.dir.join(&format!("{name}-{round}"))));
+    let prober = Prober { own, other, dir };
+    let checks = probes().map(|(name, probe, severity, message)| {
+        let rounds = (0..REPETITIONS)
+            .map(|round| probe(&prober, &prober.dir.join(&format!("{name}-{round}"))));
         let (state, reason) = match rounds.into_iter().find(|outcome| *outcome != Ok(true)) {
             None => (State::Ok, None),
-            Some(Ok(_)) => (severity, Some(broken.to_owned())),
+            Some(Ok(_)) => (severity, Some(message.to_owned())),
             Some(Err(error)) => (State::Failed, Some(error.to_string())),
         };
-        Checked {
+        CheckResult {
             check: name.to_owned(),
             state,
             reason,
         }
     });
-    for entry in block_on(own.list(&lab.dir))? {
-        match block_on(own.remove(&lab.dir.join(&entry.name))) {
+    for entry in block_on(own.list(&prober.dir))? {
+        match block_on(own.remove(&prober.dir.join(&entry.name))) {
             // An NFS client removes its own temporary names in the background.
             Err(error) if error.is_not_found() => {}
             removed => removed?,
         }
     }
-    block_on(own.remove_dir(&lab.dir))?;
+    block_on(own.remove_dir(&prober.dir))?;
     Ok(checks.into())
 }
 
-fn beside(path: &VolumePath, suffix: &str) -> VolumePath {
+fn with_suffix(path: &VolumePath, suffix: &str) -> VolumePath {
     path.parent().join(&format!("{}{suffix}", path.file_name()))
 }
 
-impl Lab<'_> {
+impl Prober<'_> {
     fn write(&self, path: &VolumePath, content: &'static str) -> Result<(), VolumeError> {
         block_on(block_on(self.own.create_new(path))?.write_at(0, &[Bytes::from(content)]))
     }
@@ -146,7 +146,7 @@ impl Lab<'_> {
     }
 
     #[allow(clippy::disallowed_methods, reason = "a race needs real threads")]
-    fn race(&self, path: &VolumePath) -> Outcome {
+    fn exclusive_create(&self, path: &VolumePath) -> Outcome {
         let start = Barrier::new(2);
         let create = |volume: &dyn Volume| {
             start.wait();
@@ -162,7 +162,7 @@ impl Lab<'_> {
         })
     }
 
-    fn appear(&self, path: &VolumePath) -> Outcome {
+    fn new_file(&self, path: &VolumePath) -> Outcome {
         self.read(path)?;
         self.write(path, "new")?;
         self.reads(path, "new")
@@ -171,8 +171,8 @@ impl Lab<'_> {
     fn replace(&self, path: &VolumePath) -> Outcome {
         self.write(path, "old")?;
         self.read(path)?;
-        self.write(&beside(path, ".next"), "newer")?;
-        block_on(self.own.rename(&beside(path, ".next"), path))?;
+        self.write(&with_suffix(path, ".next"), "newer")?;
+        block_on(self.own.rename(&with_suffix(path, ".next"), path))?;
         self.reads(path, "newer")
     }
 
@@ -180,11 +180,11 @@ impl Lab<'_> {
     #[allow(clippy::disallowed_methods, reason = "a race needs real threads")]
     fn replace_open(&self, path: &VolumePath) -> Outcome {
         self.write(path, "old")?;
-        self.write(&beside(path, ".next"), "newer")?;
+        self.write(&with_suffix(path, ".next"), "newer")?;
         let held = block_on(self.own.open(path))?;
         std::thread::scope(|scope| {
             let replacing = scope.spawn(|| {
-                block_on(self.own.rename(&beside(path, ".next"), path))?;
+                block_on(self.own.rename(&with_suffix(path, ".next"), path))?;
                 let is_kept = block_on(held.read_at(0, 64))? == "old";
                 drop(held);
                 Ok(is_kept)
@@ -220,7 +220,7 @@ impl Lab<'_> {
         self.write(path, "old")?;
         self.read(path)?;
         block_on(self.own.remove(path))?;
-        match block_on(self.other.rename(path, &beside(path, ".next"))) {
+        match block_on(self.other.rename(path, &with_suffix(path, ".next"))) {
             Err(error) if error.is_not_found() => Ok(true),
             renamed => renamed.map(|()| false),
         }
@@ -229,13 +229,13 @@ impl Lab<'_> {
     fn list(&self, path: &VolumePath) -> Outcome {
         block_on(self.other.list(&self.dir))?;
         self.write(path, "new")?;
-        block_on(self.other.create_new(&beside(path, ".next")))?;
+        block_on(self.other.create_new(&with_suffix(path, ".next")))?;
         let listed = block_on(self.other.list(&self.dir))?;
         Ok(listed.iter().any(|entry| entry.name == path.file_name()))
     }
 
     fn case(&self, path: &VolumePath) -> Outcome {
-        self.write(&beside(path, "a"), "new")?;
-        Ok(self.read(&beside(path, "A"))?.is_none())
+        self.write(&with_suffix(path, "a"), "new")?;
+        Ok(self.read(&with_suffix(path, "A"))?.is_none())
     }
 }

@@ -11,8 +11,8 @@ use twox_hash::XxHash64;
 
 use super::Drill;
 use crate::client::remote::{Remote, all};
-use crate::client::topics::Place;
-use crate::commands::produce::batch::{Pending, Producer, partition_of};
+use crate::client::topics::PartitionId;
+use crate::commands::produce::batch::{BatchBuilder, Producer, partition_of};
 use crate::commands::produce::sender::Sender;
 use crate::commands::produce::session::Session;
 use crate::output::Failure;
@@ -21,13 +21,13 @@ pub(super) const SLICES: usize = 5;
 const FILE_MIB_MAX: u64 = 16;
 const DEFAULT_RECORDS: u64 = 1_000;
 /// The transactional ID and timeout of the producer of aborted input.
-const ABORTER: (&str, i32) = ("fencepost-drill", 60_000);
+const ABORTING_PRODUCER: (&str, i32) = ("fencepost-drill", 60_000);
 
 /// A key and a value.
 type Record = (Option<String>, String);
 
 /// One batch for each partition that the slice has records for.
-pub(super) type Slice = BTreeMap<Place, Pending>;
+pub(super) type Slice = BTreeMap<PartitionId, BatchBuilder>;
 
 pub(super) struct Input {
     pub(super) topics: BTreeSet<String>,
@@ -106,10 +106,12 @@ fn slices(all: &BTreeMap<String, Vec<Record>>, partitions: u32) -> Vec<Slice> {
     let now_ms = Env::real().clock.wall_ms();
     let mut slices: [Slice; SLICES] = Default::default();
     for (topic, records) in all {
-        for ((at, (key, value)), turn) in records.iter().enumerate().zip((0..partitions).cycle()) {
+        for ((at, (key, value)), round_robin) in
+            records.iter().enumerate().zip((0..partitions).cycle())
+        {
             let key = key.as_ref().map(String::as_bytes);
             let partition = key
-                .map_or(turn, |key| partition_of(key, partitions))
+                .map_or(round_robin, |key| partition_of(key, partitions))
                 .cast_signed();
             let batch = slices[at * SLICES / records.len()].entry((topic.clone(), partition));
             batch
@@ -126,24 +128,24 @@ pub(super) async fn write(remote: &mut Remote, slice: &Slice) -> Result<(), Fail
         epoch: ProducerEpoch(-1),
         is_transactional: false,
     };
-    let data = slice.iter().map(|(place, records)| {
-        let batch = records.batch(producer, Sequence(-1)).bytes().clone();
+    let data = slice.iter().map(|(topic_partition, records)| {
+        let batch = records.build(producer, Sequence(-1)).bytes().clone();
         let data = PartitionProduceData::default().with_records(Some(batch));
-        (place.clone(), data)
+        (topic_partition.clone(), data)
     });
     all(remote.produce(-1, &data.collect()).await).map(drop)
 }
 
 /// Writes the records in transactions that are aborted, one for each topic.
 pub(super) async fn write_aborted(remote: &mut Remote, slice: &Slice) -> Result<(), Failure> {
-    let mut topics: BTreeMap<&str, BTreeMap<i32, Pending>> = BTreeMap::new();
+    let mut topics: BTreeMap<&str, BTreeMap<i32, BatchBuilder>> = BTreeMap::new();
     for ((topic, partition), records) in slice {
         let batches = topics.entry(topic).or_default();
         batches.insert(*partition, records.clone());
     }
     let client = &mut remote.client;
     for (topic, batches) in topics {
-        let session = Session::begin(client, topic, Some(ABORTER)).await?;
+        let session = Session::begin(client, topic, Some(ABORTING_PRODUCER)).await?;
         let mut sender = Sender::new(topic, session, (*remote.cluster).clone());
         sender.send(client, batches).await.map_err(|it| it.why)?;
         sender.end(client, false).await?;

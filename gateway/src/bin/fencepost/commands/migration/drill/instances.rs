@@ -6,10 +6,10 @@ use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{GroupId, LeaveGroupRequest};
 
 use super::preset::Preset;
-use super::processes::{Process, last_line, log_of};
+use super::processes::{Process, instance_log, last_line};
 use super::run::{POLL, Run};
 use crate::client::groups;
-use crate::client::topics::text;
+use crate::client::topics::str_bytes;
 use crate::commands::migration::report::Level;
 use crate::output::Failure;
 
@@ -35,13 +35,13 @@ impl Run<'_> {
     /// Waits until the rebalance is over, so that both instances share the remaining slices.
     pub(super) async fn end_rebalance(&mut self) -> Result<(), Failure> {
         self.remove_faults().await?;
-        let late = self.remote.client.monotonic() + self.drill.stuck_after;
-        while self.remote.client.monotonic() < late {
+        let deadline = self.remote.client.monotonic() + self.drill.stuck_after;
+        while self.remote.client.monotonic() < deadline {
             let listed = groups::list(&mut self.remote.client, &[], &[]).await?;
             if (listed.iter()).all(|it| matches!(&*it.state, "Stable" | "Empty")) {
                 return Ok(());
             }
-            self.remote.client.pause(POLL).await;
+            self.remote.client.sleep(POLL).await;
         }
         let why = "the rebalance did not end within --stuck-after";
         self.verdict = (Level::Fail, why.to_owned());
@@ -54,7 +54,7 @@ impl Run<'_> {
         self.instances[0].iter().for_each(Process::pause);
         self.remove_faults_after_last_request().await?;
         for member in self.members().await? {
-            self.expire(member).await?;
+            self.remove_member(member).await?;
         }
         let has_taken_over = async |run: &mut Self| {
             let state = run.state().await?;
@@ -70,8 +70,8 @@ impl Run<'_> {
     /// If they share a transactional ID, each restart would fence the other.
     pub(super) async fn is_replaced(&mut self, instance: usize) -> Result<bool, Failure> {
         let other = self.instances[1 - instance].as_mut();
-        let other_runs = other.is_some_and(|other| other.ended().is_none());
-        Ok(other_runs && self.transactional_ids().await? <= self.ids_of_first)
+        let other_runs = other.is_some_and(|other| other.exit_status().is_none());
+        Ok(other_runs && self.transactional_ids().await? <= self.first_instance_txn_ids)
     }
 
     /// Starts the second instance, and waits until it has reached `goal`.
@@ -81,26 +81,26 @@ impl Run<'_> {
         goal: &str,
         is_reached: impl AsyncFn(&mut Self) -> Result<bool, Failure>,
     ) -> Result<(), Failure> {
-        self.ids_of_first = self.transactional_ids().await?;
+        self.first_instance_txn_ids = self.transactional_ids().await?;
         self.start_instance(1)?;
-        let patience = self.drill.stuck_after;
-        let late = self.remote.client.monotonic() + patience;
+        let timeout = self.drill.stuck_after;
+        let deadline = self.remote.client.monotonic() + timeout;
         self.verdict = loop {
-            self.remote.client.pause(POLL).await;
+            self.remote.client.sleep(POLL).await;
             if is_reached(self).await? {
-                self.verdict = preset.passed();
+                self.verdict = preset.pass_verdict();
                 return Ok(());
             }
-            if let Some(status) = self.instances[1].as_mut().and_then(Process::ended) {
-                let said = last_line(&log_of(self.dir.path(), 1));
+            if let Some(status) = self.instances[1].as_mut().and_then(Process::exit_status) {
+                let last_log_line = last_line(&instance_log(self.dir.path(), 1));
                 let why = format!(
-                    "a second instance exited ({status}): {said}; use {{instance}} to give each \
+                    "a second instance exited ({status}): {last_log_line}; use {{instance}} to give each \
                      its own ports and IDs"
                 );
                 break (Level::Note, why);
             }
-            if self.remote.client.monotonic() >= late {
-                let why = format!("a second instance did not {goal} within {patience:?}");
+            if self.remote.client.monotonic() >= deadline {
+                let why = format!("a second instance did not {goal} within {timeout:?}");
                 break (Level::Unknown, why);
             }
         };
@@ -124,11 +124,11 @@ impl Run<'_> {
 
     /// Removes a member from its group, as its session timeout would. If the broker rejects that,
     /// the timeout still does it.
-    async fn expire(&mut self, (group, member): Member) -> Result<(), Failure> {
+    async fn remove_member(&mut self, (group, member): Member) -> Result<(), Failure> {
         let request = LeaveGroupRequest::default()
-            .with_group_id(GroupId(text(&group)))
+            .with_group_id(GroupId(str_bytes(&group)))
             .with_members(vec![
-                MemberIdentity::default().with_member_id(text(&member)),
+                MemberIdentity::default().with_member_id(str_bytes(&member)),
             ]);
         self.remote.client.call(None, |_| request).await.map(drop)
     }

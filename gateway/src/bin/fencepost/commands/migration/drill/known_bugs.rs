@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_version_of_librdkafka_counts() {
+    fn detects_librdkafka_2_16_regardless_of_binding_version() {
         for (software, expected) in [
             ("librdkafka 2.16.0", true),
             ("confluent-kafka-go v2.16.1", true),

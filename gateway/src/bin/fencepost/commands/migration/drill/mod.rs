@@ -18,11 +18,11 @@ use clap::{Args, ValueEnum};
 use self::input::Input;
 use self::output::{Compare, Output};
 use self::preset::Preset;
-use self::run::{Ended, Run};
+use self::run::{Run, RunResult};
 use super::report::{Level, Report, Reporting};
-use super::{counted, duration, incomplete};
-use crate::output::{Failure, complain};
-use crate::signals::EverySignal;
+use super::{duration, incomplete, pluralize};
+use crate::output::{Failure, print_diagnostic};
+use crate::signals::SignalsWithHangUp;
 
 /// Arguments of `fencepost drill`.
 #[derive(Debug, Clone, Args)]
@@ -74,10 +74,11 @@ impl Drill {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         self.reporting.begin()?;
-        let mut signals = EverySignal::new().map_err(|it| Failure::Inconclusive(it.to_string()))?;
+        let mut signals =
+            SignalsWithHangUp::new().map_err(|it| Failure::Inconclusive(it.to_string()))?;
         // Dropping a run kills its processes.
         let report = tokio::select! {
-            report = Box::pin(self.all()) => report.map_err(incomplete)?,
+            report = Box::pin(self.run_all()) => report.map_err(incomplete)?,
             signal = signals.next() => {
                 return Err(Failure::Inconclusive(format!("ended by {signal}")));
             }
@@ -85,7 +86,7 @@ impl Drill {
         self.reporting.finish(report)
     }
 
-    async fn all(&self) -> Result<Report, Failure> {
+    async fn run_all(&self) -> Result<Report, Failure> {
         let input = Input::read(self)?;
         let title = format!("fencepost drill -- {}", shell_words(&self.command));
         let mut report = Report::new(title, ["failed", "inconclusive", "skipped", "passed"]);
@@ -96,7 +97,7 @@ impl Drill {
                 return Ok(report);
             }
         };
-        let records = counted(expected.len(), "record");
+        let records = pluralize(expected.len(), "record");
         report.add(
             Level::Pass,
             "baseline",
@@ -106,7 +107,7 @@ impl Drill {
         let all = Preset::value_variants().iter().copied();
         let mut is_all_skipped = true;
         for preset in all.filter(|it| self.preset.is_empty() || self.preset.contains(it)) {
-            let (level, detail) = self.one(&input, preset, &expected).await?;
+            let (level, detail) = self.run_preset(&input, preset, &expected).await?;
             is_all_skipped &= level == Level::Note;
             report.add(level, preset.name(), "output", detail);
         }
@@ -117,14 +118,14 @@ impl Drill {
         Ok(report)
     }
 
-    async fn one(
+    async fn run_preset(
         &self,
         input: &Input,
         preset: Preset,
         expected: &Output,
     ) -> Result<(Level, String), Failure> {
-        complain(&format!("running {}", preset.name()));
-        let ended = Run::play(self, input, Some(preset)).await?;
+        print_diagnostic(&format!("running {}", preset.name()));
+        let ended = Run::execute(self, input, Some(preset)).await?;
         let problem = match &ended.output {
             // Nothing fails in this run, so a duplicate is an aborted record, not a retry.
             Ok(output) if preset == Preset::AbortedInput => {
@@ -139,7 +140,7 @@ impl Drill {
         if matches!(level, Level::Pass | Level::Note) {
             return Ok((level, why));
         }
-        let (logs, repeat) = (ended.keep(), self.repeat(preset));
+        let (logs, repeat) = (ended.keep_logs(), self.rerun_command(preset));
         Ok((level, format!("{why}. {logs} Repeat with: {repeat}")))
     }
 
@@ -147,8 +148,8 @@ impl Drill {
     async fn baseline(&self, input: &Input) -> Result<Result<Output, String>, Failure> {
         let mut first: Option<Output> = None;
         loop {
-            complain(&"running without faults");
-            let ended: Ended = Run::play(self, input, None).await?;
+            print_diagnostic(&"running without faults");
+            let ended: RunResult = Run::execute(self, input, None).await?;
             let why = match (&ended.output, &first) {
                 (Err(stuck), _) => format!("stuck without any fault: {stuck}"),
                 (Ok(output), _) if output.len() == 0 => {
@@ -166,12 +167,12 @@ impl Drill {
                     ),
                 },
             };
-            return Ok(Err(format!("{why}. {}", ended.keep())));
+            return Ok(Err(format!("{why}. {}", ended.keep_logs())));
         }
     }
 
     /// This command line, for one preset only.
-    fn repeat(&self, preset: Preset) -> String {
+    fn rerun_command(&self, preset: Preset) -> String {
         let mut given = std::env::args_os()
             .skip(1)
             .map(|it| it.to_string_lossy().into_owned());

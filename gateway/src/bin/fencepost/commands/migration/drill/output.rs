@@ -30,7 +30,7 @@ impl Output {
         let reduced = entry
             .value
             .as_deref()
-            .and_then(|value| without(value, &drill.ignore_json));
+            .and_then(|value| without_fields(value, &drill.ignore_json));
         let (key, value) = (
             entry.key.as_deref(),
             reduced.as_deref().or(entry.value.as_deref()),
@@ -85,7 +85,7 @@ impl Output {
 }
 
 /// A JSON value without the fields at `paths`; `None` if it is not JSON.
-fn without(value: &[u8], paths: &[String]) -> Option<Vec<u8>> {
+fn without_fields(value: &[u8], paths: &[String]) -> Option<Vec<u8>> {
     paths.first()?;
     let mut json: Value = serde_json::from_slice(value).ok()?;
     for path in paths {
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct CommandLine {
         #[command(flatten)]
         drill: Drill,
     }
@@ -114,7 +114,7 @@ mod tests {
     fn output(flags: &str, records: &[(&'static str, &'static str)]) -> Output {
         let line = format!("drill {flags} -- app");
         let (drill, mut output) = (
-            Line::parse_from(line.split_whitespace()).drill,
+            CommandLine::parse_from(line.split_whitespace()).drill,
             Output::default(),
         );
         for (key, value) in records {

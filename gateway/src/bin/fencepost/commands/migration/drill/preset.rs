@@ -37,7 +37,7 @@ impl Preset {
     }
 
     /// The verdict if the preset took effect and the output is correct.
-    pub(super) fn passed(self) -> (Level, String) {
+    pub(super) fn pass_verdict(self) -> (Level, String) {
         let effect = match self {
             Self::LostProduceResponse => "a Produce response was lost",
             Self::LostCommitResponse => "the response to a commit was lost",

@@ -36,15 +36,15 @@ fn log(path: &Path) -> io::Result<File> {
 }
 
 /// The directory for the state of an instance of the application.
-fn dir_of(dir: &Path, instance: usize) -> PathBuf {
+fn instance_dir(dir: &Path, instance: usize) -> PathBuf {
     match instance {
         0 => dir.join("application"),
         _ => dir.join(format!("application-{instance}")),
     }
 }
 
-pub(super) fn log_of(dir: &Path, instance: usize) -> PathBuf {
-    dir_of(dir, instance).with_extension("log")
+pub(super) fn instance_log(dir: &Path, instance: usize) -> PathBuf {
+    instance_dir(dir, instance).with_extension("log")
 }
 
 impl Process {
@@ -61,7 +61,7 @@ impl Process {
         self.signal(Signal::CONT);
     }
 
-    pub(super) fn ended(&mut self) -> Option<ExitStatus> {
+    pub(super) fn exit_status(&mut self) -> Option<ExitStatus> {
         self.0.try_wait().ok()?
     }
 
@@ -109,7 +109,7 @@ impl Process {
         bootstrap: &str,
         instance: usize,
     ) -> io::Result<Self> {
-        let own = dir_of(dir, instance);
+        let own = instance_dir(dir, instance);
         std::fs::create_dir_all(&own)?;
         let fill = |word: &String| {
             word.replace("{bootstrap}", bootstrap)
@@ -118,7 +118,7 @@ impl Process {
         };
         let mut words = drill.command.iter().map(fill);
         let mut command = Command::new(words.next().unwrap_or_default());
-        let log = log(&log_of(dir, instance))?;
+        let log = log(&instance_log(dir, instance))?;
         command
             .args(words)
             .env("DRILL_INSTANCE", instance.to_string())

@@ -11,15 +11,15 @@ use super::input::{self, Input, SLICES};
 use super::known_bugs;
 use super::output::Output;
 use super::preset::{Preset, Victim};
-use super::processes::{Addresses, BROKER_DATA, BROKER_LOG, Process, last_line, log_of};
+use super::processes::{Addresses, BROKER_DATA, BROKER_LOG, Process, instance_log, last_line};
 use crate::client::admin::Admin;
 use crate::client::cursor::Cursor;
 use crate::client::remote::{Bounds, Remote, all};
-use crate::client::topics::Place;
+use crate::client::topics::PartitionId;
 use crate::client::{Connect, groups};
 use crate::commands::migration::mirror::create;
 use crate::commands::migration::report::Level;
-use crate::commands::migration::{TIMEOUT_MS, counted, select};
+use crate::commands::migration::{TIMEOUT_MS, pluralize, select};
 use crate::output::Failure;
 
 pub(super) const POLL: Duration = Duration::from_millis(50);
@@ -33,7 +33,7 @@ pub(super) struct Run<'a> {
     /// Instances of the application. Only some presets start the second.
     pub(super) instances: [Option<Process>; 2],
     /// How many transactional IDs there were when the second instance started.
-    pub(super) ids_of_first: u64,
+    pub(super) first_instance_txn_ids: u64,
     broker: Option<Process>,
     addresses: Addresses,
     pub(super) remote: Remote,
@@ -46,7 +46,7 @@ pub(super) struct Run<'a> {
     pub(super) dir: TempDir,
 }
 
-pub(super) struct Ended {
+pub(super) struct RunResult {
     /// The output, or why the application did not finish.
     pub(super) output: Result<Output, String>,
     /// The verdict to report if the output is correct.
@@ -54,9 +54,9 @@ pub(super) struct Ended {
     dir: TempDir,
 }
 
-impl Ended {
+impl RunResult {
     /// Keeps the logs on disk, and returns a sentence with their location.
-    pub(super) fn keep(self) -> String {
+    pub(super) fn keep_logs(self) -> String {
         let dir = self.dir.keep();
         std::fs::remove_dir_all(dir.join(BROKER_DATA)).unwrap_or_default();
         format!("Logs are in {}.", dir.display())
@@ -66,9 +66,9 @@ impl Ended {
 /// The state that is polled to detect progress: partition bounds and committed offsets.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct State {
-    bounds: BTreeMap<Place, Bounds>,
+    bounds: BTreeMap<PartitionId, Bounds>,
     /// The lowest offset that any group has committed.
-    committed: BTreeMap<Place, i64>,
+    committed: BTreeMap<PartitionId, i64>,
 }
 
 fn is_repartition(topic: &str) -> bool {
@@ -76,28 +76,28 @@ fn is_repartition(topic: &str) -> bool {
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "maps errors")]
-fn no_broker(error: io::Error) -> Failure {
+fn broker_start_failed(error: io::Error) -> Failure {
     Failure::Inconclusive(format!("failed to start a broker: {error}"))
 }
 
 impl<'a> Run<'a> {
-    pub(super) async fn play(
+    pub(super) async fn execute(
         drill: &'a Drill,
         input: &'a Input,
         preset: Option<Preset>,
-    ) -> Result<Ended, Failure> {
+    ) -> Result<RunResult, Failure> {
         let dir = tempfile::Builder::new()
             .prefix("fencepost-drill-")
             .tempdir()
-            .map_err(no_broker)?;
+            .map_err(broker_start_failed)?;
         let (broker, addresses) =
-            Process::broker(drill, dir.path(), "127.0.0.1:0").map_err(no_broker)?;
+            Process::broker(drill, dir.path(), "127.0.0.1:0").map_err(broker_start_failed)?;
         let mut run = Self {
             remote: Remote::open(&Connect::to(&addresses.kafka, None, TIMEOUT_MS)).await?,
             drill,
             input,
             instances: [None, None],
-            ids_of_first: 0,
+            first_instance_txn_ids: 0,
             broker: Some(broker),
             addresses,
             armed: None,
@@ -113,7 +113,7 @@ impl<'a> Run<'a> {
         {
             *stuck = format!("{stuck}. {advice}");
         }
-        Ok(Ended {
+        Ok(RunResult {
             output,
             verdict: run.verdict,
             dir: run.dir,
@@ -158,7 +158,7 @@ impl<'a> Run<'a> {
         if let Some(preset @ Preset::AbortedInput) = preset {
             // These would bring back old values, which --compare last-per-key sees too.
             input::write_aborted(&mut self.remote, &slices[0]).await?;
-            self.verdict = preset.passed();
+            self.verdict = preset.pass_verdict();
         }
         match self.wait(self.drill.quiet_time).await? {
             Some(stuck) => Ok(Err(stuck)),
@@ -186,7 +186,7 @@ impl<'a> Run<'a> {
 
     /// Waits first, so that a stopped instance's in-flight request still triggers the fault.
     pub(super) async fn remove_faults_after_last_request(&self) -> Result<(), Failure> {
-        self.remote.client.pause(POLL * 4).await;
+        self.remote.client.sleep(POLL * 4).await;
         self.remove_faults().await
     }
 
@@ -206,8 +206,8 @@ impl<'a> Run<'a> {
         let (mut last, mut changed, mut advanced) =
             (State::default(), clock.monotonic(), clock.monotonic());
         loop {
-            clock.pause(POLL).await;
-            if self.follow_fault().await? {
+            clock.sleep(POLL).await;
+            if self.poll_fault().await? {
                 advanced = clock.monotonic();
             }
             let (state, now) = (self.state().await?, clock.monotonic());
@@ -235,7 +235,7 @@ impl<'a> Run<'a> {
                 )));
             }
             if pending.is_some()
-                && let Some(exiting) = self.restart_ended().await?
+                && let Some(exiting) = self.restart_exited().await?
             {
                 return Ok(Some(format!("{}; {exiting}", why())));
             }
@@ -243,16 +243,19 @@ impl<'a> Run<'a> {
     }
 
     /// Restarts the instances that have exited. Returns an error message at the restart limit.
-    async fn restart_ended(&mut self) -> Result<Option<String>, Failure> {
+    async fn restart_exited(&mut self) -> Result<Option<String>, Failure> {
         for instance in 0..self.instances.len() {
-            let Some(status) = self.instances[instance].as_mut().and_then(Process::ended) else {
+            let Some(status) = self.instances[instance]
+                .as_mut()
+                .and_then(Process::exit_status)
+            else {
                 continue;
             };
             if self.is_replaced(instance).await? {
                 self.instances[instance] = None;
             } else if self.restarts == RESTARTS_MAX {
-                let said = last_line(&log_of(self.dir.path(), instance));
-                let why = format!("the application keeps exiting ({status}): {said}");
+                let last_log_line = last_line(&instance_log(self.dir.path(), instance));
+                let why = format!("the application keeps exiting ({status}): {last_log_line}");
                 return Ok(Some(why));
             } else {
                 self.restarts += 1;
@@ -263,7 +266,7 @@ impl<'a> Run<'a> {
     }
 
     /// Returns whether the preset has just fired, and then stops its victim.
-    async fn follow_fault(&mut self) -> Result<bool, Failure> {
+    async fn poll_fault(&mut self) -> Result<bool, Failure> {
         let Some(preset) = self.armed else {
             return Ok(false);
         };
@@ -271,13 +274,13 @@ impl<'a> Run<'a> {
         if faults.iter().all(|fault| fault.fired == 0) {
             return Ok(false);
         }
-        (self.armed, self.verdict) = (None, preset.passed());
+        (self.armed, self.verdict) = (None, preset.pass_verdict());
         match preset.victim() {
             None => {}
             Some(Victim::Broker) => {
                 self.broker = None;
                 let started = Process::broker(self.drill, self.dir.path(), &self.addresses.kafka);
-                let (broker, addresses) = started.map_err(no_broker)?;
+                let (broker, addresses) = started.map_err(broker_start_failed)?;
                 (self.broker, self.addresses) = (Some(broker), addresses);
             }
             Some(Victim::Application) => {
@@ -291,24 +294,24 @@ impl<'a> Run<'a> {
     }
 
     pub(super) async fn state(&mut self) -> Result<State, Failure> {
-        let mut committed: BTreeMap<Place, i64> = BTreeMap::new();
+        let mut committed: BTreeMap<PartitionId, i64> = BTreeMap::new();
         for listed in select::list(&mut self.remote).await? {
             let offsets = self
                 .remote
-                .persist(async |it| groups::committed(it, &listed.group, false).await);
-            for (place, it) in offsets.await? {
-                let lowest = committed.entry(place).or_insert(it.offset);
+                .with_retries(async |it| groups::committed(it, &listed.group, false).await);
+            for (topic_partition, it) in offsets.await? {
+                let lowest = committed.entry(topic_partition).or_insert(it.offset);
                 *lowest = it.offset.min(*lowest);
             }
         }
         // Read the bounds after the offsets, so that they include all output for those offsets.
         self.remote.refresh().await?;
-        let places = self
+        let topic_partitions = self
             .remote
             .cluster
-            .places(self.remote.cluster.topics.keys());
+            .partition_ids(self.remote.cluster.topics.keys());
         Ok(State {
-            bounds: all(self.remote.bounds(&places).await)?,
+            bounds: all(self.remote.bounds(&topic_partitions).await)?,
             committed,
         })
     }
@@ -325,18 +328,18 @@ impl<'a> Run<'a> {
 
     /// Records that the application can read, and for which it has not committed an offset.
     pub(super) async fn uncommitted(&mut self, state: &State) -> Option<String> {
-        for (place, bounds) in &state.bounds {
-            let (topic, partition) = place;
+        for (topic_partition, bounds) in &state.bounds {
+            let (topic, partition) = topic_partition;
             let is_read = self.input.topics.contains(topic)
                 || is_repartition(topic)
                 || state.committed.keys().any(|(read, _)| read == topic);
             let from = state
                 .committed
-                .get(place)
+                .get(topic_partition)
                 .map_or(bounds.start, |it| bounds.start.max(*it));
             let unread = Cursor::new(
                 &mut self.remote,
-                place,
+                topic_partition,
                 from..if is_read { bounds.stable } else { 0 },
                 false,
             );
@@ -344,7 +347,7 @@ impl<'a> Run<'a> {
             match unread.count().await {
                 Ok(0) => {}
                 Ok(count) => {
-                    let records = counted(count, "record");
+                    let records = pluralize(count, "record");
                     return Some(format!(
                         "no group has committed the last {records} of {topic}-{partition}"
                     ));
@@ -357,16 +360,20 @@ impl<'a> Run<'a> {
 
     async fn output(&mut self) -> Result<Output, Failure> {
         let mut output = Output::default();
-        for (place, bounds) in self.state().await?.bounds {
-            let topic = &place.0;
+        for (topic_partition, bounds) in self.state().await?.bounds {
+            let topic = &topic_partition.0;
             if self.input.topics.contains(topic)
                 || is_repartition(topic)
                 || topic.ends_with("-changelog")
             {
                 continue;
             }
-            let mut cursor =
-                Cursor::new(&mut self.remote, &place, bounds.start..bounds.stable, false);
+            let mut cursor = Cursor::new(
+                &mut self.remote,
+                &topic_partition,
+                bounds.start..bounds.stable,
+                false,
+            );
             while let Some(entry) = cursor.next_committed().await? {
                 output.add(self.drill, topic, &entry);
             }

@@ -8,13 +8,13 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 
 use super::Progress;
-use super::plan::{Copy, Import, Log, Step, is_filler};
-use crate::client::RETRY_PAUSE;
+use super::plan::{Import, PartitionCopy, Step, TargetLog, is_filler};
+use crate::client::RETRY_BACKOFF;
 use crate::client::batches::split;
-use crate::client::cursor::SLOW_STORAGE;
-use crate::client::ends::Isolation;
-use crate::client::remote::{Each, Fetched, OFFSET_OUT_OF_RANGE, Remote};
-use crate::client::topics::Place;
+use crate::client::cursor::SLOW_STORAGE_HINT;
+use crate::client::list_offsets::Isolation;
+use crate::client::remote::{Fetched, OFFSET_OUT_OF_RANGE, PerPartition, Remote};
+use crate::client::topics::PartitionId;
 use crate::output::Failure;
 
 /// Empty single-partition fetches that are allowed before the timeout starts to run.
@@ -23,7 +23,7 @@ const EMPTY_FETCHES_MAX: u32 = 3;
 /// The result of one fetch.
 #[derive(Default)]
 struct Fetch {
-    imports: BTreeMap<Place, Import>,
+    imports: BTreeMap<PartitionId, Import>,
     /// A partition has records to import, or its last batch was found on the source.
     has_advanced: bool,
     /// A partition has used one of its [`EMPTY_FETCHES_MAX`] attempts.
@@ -37,15 +37,15 @@ pub(super) struct Worker<'a> {
     pub(super) progress: &'a Progress,
 }
 
-impl Copy {
+impl PartitionCopy {
     /// The target log, unless the copy has failed or must be reloaded in the next pass.
-    fn going(&self) -> Option<Log> {
-        self.log.filter(|_| self.stopped.is_none())
+    fn active_log(&self) -> Option<TargetLog> {
+        self.log.filter(|_| self.failure.is_none())
     }
 
     /// Removes this partition's result from `outcomes`. A failure stops the copy.
-    fn take<T>(&mut self, outcomes: &mut Each<T>) -> Option<T> {
-        let outcome = outcomes.remove(&self.place)?;
+    fn take_result<T>(&mut self, outcomes: &mut PerPartition<T>) -> Option<T> {
+        let outcome = outcomes.remove(&self.topic_partition)?;
         outcome.map_err(|failure| self.fail(failure)).ok()
     }
 
@@ -56,105 +56,107 @@ impl Copy {
         {
             self.log = None;
         } else {
-            self.stopped = Some(failure);
+            self.failure = Some(failure);
         }
     }
 }
 
 impl Worker<'_> {
     /// Copies up to the current high watermarks. Returns whether every partition caught up.
-    pub(super) async fn round(&mut self, mut copies: Vec<&mut Copy>) -> bool {
+    pub(super) async fn copy_pass(&mut self, mut copies: Vec<&mut PartitionCopy>) -> bool {
         let began_ms = self.source.client.now_ms();
         // Read the target before the source, because another mirror may be advancing it.
         self.load(&mut copies).await;
         let mut goals = self
             .source
-            .bounds(copies.iter().map(|copy| &copy.place))
+            .bounds(copies.iter().map(|copy| &copy.topic_partition))
             .await;
         for copy in &mut copies {
-            copy.goal = copy.take(&mut goals).unwrap_or_default();
-            self.count_left(copy, 1);
+            copy.source_bounds = copy.take_result(&mut goals).unwrap_or_default();
+            self.adjust_remaining(copy, 1);
         }
-        let (mut late, mut is_stalled) = (self.source.deadline(), false);
+        let (mut deadline, mut is_stalled) = (self.source.deadline(), false);
         while let Some(fetch) = self.fetch(&mut copies, is_stalled).await {
             if !fetch.imports.is_empty() {
                 self.import(&mut copies, fetch.imports).await;
             }
             is_stalled = !fetch.has_advanced;
             if fetch.has_advanced || fetch.was_attempt {
-                late = self.source.deadline();
-            } else if self.source.client.monotonic() > late {
+                deadline = self.source.deadline();
+            } else if self.source.client.monotonic() > deadline {
                 for copy in &mut copies {
                     self.give_up(copy);
                 }
             } else {
-                self.source.client.pause(RETRY_PAUSE).await;
+                self.source.client.sleep(RETRY_BACKOFF).await;
             }
         }
         for copy in &mut copies {
-            self.count_left(copy, -1);
+            self.adjust_remaining(copy, -1);
             copy.empty_fetches = 0;
-            if copy.going().is_some() {
-                (copy.caught_up_ms, copy.first_ms) = (Some(began_ms), None);
+            if copy.active_log().is_some() {
+                (copy.caught_up_ms, copy.first_import_ms) = (Some(began_ms), None);
             }
         }
-        copies.iter().all(|copy| copy.going().is_some())
+        copies.iter().all(|copy| copy.active_log().is_some())
     }
 
     /// `None` if the copy has stopped.
-    fn next(&self, copy: &Copy) -> Option<Result<Step, String>> {
-        let epoch = self.source.cluster.leader_epoch(&copy.place);
-        Some(copy.next(copy.going()?, epoch, self.skips_deleted))
+    fn next(&self, copy: &PartitionCopy) -> Option<Result<Step, String>> {
+        let epoch = self.source.cluster.leader_epoch(&copy.topic_partition);
+        Some(copy.next(copy.active_log()?, epoch, self.skips_deleted))
     }
 
     /// Stops a copy that is waiting for records.
-    fn give_up(&self, copy: &mut Copy) {
+    fn give_up(&self, copy: &mut PartitionCopy) {
         if let Some(Ok(Step::Fetch(offset))) = self.next(copy) {
-            let ((topic, partition), end) = (&copy.place, copy.goal.end);
-            copy.stopped = Some(Failure::Inconclusive(format!(
+            let ((topic, partition), end) = (&copy.topic_partition, copy.source_bounds.end);
+            copy.failure = Some(Failure::Inconclusive(format!(
                 "{topic}-{partition}: the source returns no records from offset {offset}, below \
-                 its end at {end}; {SLOW_STORAGE}"
+                 its end at {end}; {SLOW_STORAGE_HINT}"
             )));
         }
     }
 
-    fn count_left(&self, copy: &Copy, sign: i64) {
-        let left = copy
-            .log
-            .map_or(0, |log| copy.goal.end - log.end.max(copy.goal.start));
+    fn adjust_remaining(&self, copy: &PartitionCopy, sign: i64) {
+        let left = copy.log.map_or(0, |log| {
+            copy.source_bounds.end - log.end.max(copy.source_bounds.start)
+        });
         self.progress
-            .left
+            .remaining
             .update(|sum| sum.saturating_add(sign * left.max(0)));
     }
 
     /// Reads the bounds and last batch of each target log that is not loaded yet.
-    async fn load(&mut self, copies: &mut [&mut Copy]) {
+    async fn load(&mut self, copies: &mut [&mut PartitionCopy]) {
         let mut copies: Vec<_> = copies
             .iter_mut()
             .filter(|copy| copy.log.is_none())
             .collect();
         let probes = copies
             .iter()
-            .map(|it| (it.place.clone(), PartitionProduceData::default()));
+            .map(|it| (it.topic_partition.clone(), PartitionProduceData::default()));
         let mut probed = self.target.produce(ACKS, &probes.collect()).await;
         for copy in &mut copies {
-            let Some(found) = copy.take(&mut probed) else {
+            let Some(found) = copy.take_result(&mut probed) else {
                 continue;
             };
             let (start, end) = (found.log_start_offset, found.base_offset);
             if end > 0 && copy.caught_up_ms.is_none() {
                 copy.caught_up_ms = Some(found.log_append_time_ms);
             }
-            let mut log = Log {
+            let mut log = TargetLog {
                 start,
                 end,
                 last: None,
-                checked: None,
+                verified_epoch: None,
             };
             if start < end {
-                let wanted = BTreeMap::from([(copy.place.clone(), end - 1)]);
+                let wanted = BTreeMap::from([(copy.topic_partition.clone(), end - 1)]);
                 let mut last = self.target.fetch(&wanted, Isolation::ReadUncommitted).await;
-                let records = copy.take(&mut last).and_then(|last| last.data.records);
+                let records = copy
+                    .take_result(&mut last)
+                    .and_then(|last| last.data.records);
                 let Ok(Some(batch)) = split(&mut records.unwrap_or_default()) else {
                     continue;
                 };
@@ -170,14 +172,20 @@ impl Worker<'_> {
 
     /// `None` when nothing is left to do. One slow partition can empty a whole response, so after
     /// a stall the partitions take turns to be fetched alone.
-    async fn fetch(&mut self, copies: &mut [&mut Copy], is_stalled: bool) -> Option<Fetch> {
+    async fn fetch(
+        &mut self,
+        copies: &mut [&mut PartitionCopy],
+        is_stalled: bool,
+    ) -> Option<Fetch> {
         let (mut wanted, mut fetch) = (BTreeMap::new(), Fetch::default());
         for copy in copies.iter_mut() {
             match self.next(copy) {
                 None | Some(Ok(Step::Done)) => {}
-                Some(Ok(Step::Fetch(offset))) => drop(wanted.insert(copy.place.clone(), offset)),
+                Some(Ok(Step::Fetch(offset))) => {
+                    wanted.insert(copy.topic_partition.clone(), offset);
+                }
                 Some(Ok(Step::Trim(import))) => {
-                    fetch.imports.insert(copy.place.clone(), import);
+                    fetch.imports.insert(copy.topic_partition.clone(), import);
                 }
                 Some(Err(why)) => copy.stop(&why),
             }
@@ -186,9 +194,11 @@ impl Worker<'_> {
             return None;
         }
         if is_stalled {
-            let waiting = copies.iter().filter(|it| wanted.contains_key(&it.place));
+            let waiting = copies
+                .iter()
+                .filter(|it| wanted.contains_key(&it.topic_partition));
             let chosen = waiting.min_by_key(|it| it.empty_fetches);
-            wanted.retain(|place, _| chosen.is_some_and(|it| it.place == *place));
+            wanted.retain(|place, _| chosen.is_some_and(|it| it.topic_partition == *place));
         }
         let source = &mut self.source;
         let mut all = source
@@ -196,12 +206,12 @@ impl Worker<'_> {
             .await;
         let now_ms = (!self.skips_deleted).then(|| self.source.client.now_ms());
         for copy in copies {
-            let (Some(fetched), Some(log)) = (copy.take(&mut all), copy.log) else {
+            let (Some(fetched), Some(log)) = (copy.take_result(&mut all), copy.log) else {
                 continue;
             };
             if fetched.data.error_code == OFFSET_OUT_OF_RANGE {
                 // The next pass reads the bounds again and finds the cause.
-                self.count_left(copy, -1);
+                self.adjust_remaining(copy, -1);
                 copy.log = None;
                 continue;
             }
@@ -212,14 +222,14 @@ impl Worker<'_> {
             }
             let planned = match self.probe_tail(copy, is_empty).await {
                 Some(last) => copy.plan_empty_tail(log, &last, self.skips_deleted),
-                None => copy.plan(log, (wanted[&copy.place], fetched), now_ms),
+                None => copy.plan(log, (wanted[&copy.topic_partition], fetched), now_ms),
             };
             match planned {
                 Ok(import) if import.records.is_empty() => {
-                    fetch.has_advanced |= import.log.checked != log.checked;
+                    fetch.has_advanced |= import.log.verified_epoch != log.verified_epoch;
                     copy.log = Some(import.log);
                 }
-                Ok(import) => drop(fetch.imports.insert(copy.place.clone(), import)),
+                Ok(import) => drop(fetch.imports.insert(copy.topic_partition.clone(), import)),
                 Err(why) => copy.stop(&why),
             }
         }
@@ -229,43 +239,54 @@ impl Worker<'_> {
 
     /// Fetches the last offset of a compacted partition that has used up its attempts. If records
     /// are there, the source is only slow.
-    async fn probe_tail(&mut self, copy: &Copy, is_empty: bool) -> Option<Fetched> {
-        if !is_empty || copy.empty_fetches < EMPTY_FETCHES_MAX || copy.tombstone_ms.is_none() {
+    async fn probe_tail(&mut self, copy: &PartitionCopy, is_empty: bool) -> Option<Fetched> {
+        if !is_empty || copy.empty_fetches < EMPTY_FETCHES_MAX || copy.delete_retention_ms.is_none()
+        {
             return None;
         }
-        let last = copy.goal.end - 1;
-        let fetch = (self.source).fetch_one(&copy.place, last, Isolation::ReadUncommitted);
+        let last = copy.source_bounds.end - 1;
+        let fetch =
+            (self.source).fetch_one(&copy.topic_partition, last, Isolation::ReadUncommitted);
         // The next fetch reports a failure.
         fetch.await.ok()?
     }
 
-    async fn import(&mut self, copies: &mut [&mut Copy], mut imports: BTreeMap<Place, Import>) {
+    async fn import(
+        &mut self,
+        copies: &mut [&mut PartitionCopy],
+        mut imports: BTreeMap<PartitionId, Import>,
+    ) {
         let mut data = BTreeMap::new();
         for copy in copies.iter() {
-            let Some(import) = imports.get_mut(&copy.place) else {
+            let Some(import) = imports.get_mut(&copy.topic_partition) else {
                 continue;
             };
             let mut partition =
                 PartitionProduceData::default().with_records(Some(import.take_records()));
-            let start = Bytes::copy_from_slice(&copy.goal.start.to_be_bytes());
+            let start = Bytes::copy_from_slice(&copy.source_bounds.start.to_be_bytes());
             partition.unknown_tagged_fields.insert(LOG_START_TAG, start);
-            data.insert(copy.place.clone(), partition);
+            data.insert(copy.topic_partition.clone(), partition);
         }
         let mut responses = self.target.produce(ACKS, &data).await;
         for copy in copies {
-            let Some(import) = imports.get(&copy.place) else {
+            let Some(import) = imports.get(&copy.topic_partition) else {
                 continue;
             };
-            self.count_left(copy, -1);
+            self.adjust_remaining(copy, -1);
             // OFFSET_OUT_OF_RANGE: a retry or another mirror has moved the log's end.
-            let response = copy.take(&mut responses).filter(|it| it.error_code == 0);
-            copy.log = response.map(|it| Log {
+            let response = copy
+                .take_result(&mut responses)
+                .filter(|it| it.error_code == 0);
+            copy.log = response.map(|it| TargetLog {
                 start: it.log_start_offset,
                 ..import.log
             });
-            self.count_left(copy, 1);
+            self.adjust_remaining(copy, 1);
             if copy.log.is_some() {
-                let bytes = data[&copy.place].records.as_ref().map_or(0, Bytes::len) as u64;
+                let bytes = data[&copy.topic_partition]
+                    .records
+                    .as_ref()
+                    .map_or(0, Bytes::len) as u64;
                 copy.bytes += bytes;
                 self.progress.bytes.update(|sum| sum + bytes);
             }

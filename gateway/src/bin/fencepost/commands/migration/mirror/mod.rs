@@ -20,19 +20,19 @@ use store_adapter::runtime::Env;
 
 use self::copy::Worker;
 pub(super) use self::plan::BATCH_LEN_MAX;
-use self::plan::Copy;
+use self::plan::PartitionCopy;
 use self::topics::Topic;
 pub(super) use self::topics::create;
 use super::select::Selection;
 use super::{TIMEOUT_MS, WORKERS, timeout_as_unreachable};
 use crate::client::remote::Remote;
 use crate::client::security::Security;
-use crate::client::topics::Place;
+use crate::client::topics::PartitionId;
 use crate::client::{Connect, acls, configs};
-use crate::output::{Failure, Format, NEXT_COMPLAINT, Row, complain, help, render};
+use crate::output::{Failure, Format, MESSAGE_SEPARATOR, Row, help, print_diagnostic, render};
 use crate::signals::Signals;
 
-const ROUND_PAUSE: Duration = Duration::from_millis(200);
+const PASS_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between refreshes of topics, configs and group offsets with `--follow`.
 const SYNC_INTERVAL: Duration = Duration::from_secs(2);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -104,7 +104,7 @@ impl Row for Mirrored {
 struct Progress {
     bytes: Cell<u64>,
     /// Number of offsets that the current pass has yet to copy.
-    left: Cell<i64>,
+    remaining: Cell<i64>,
 }
 
 /// One run of the command.
@@ -114,7 +114,7 @@ struct Run<'a> {
     target: Remote,
     /// The selected topics, as of the last refresh.
     topics: BTreeMap<String, Topic>,
-    copies: BTreeMap<Place, Copy>,
+    copies: BTreeMap<PartitionId, PartitionCopy>,
     workers: Vec<Worker<'a>>,
     /// Warnings that were printed.
     warned: BTreeSet<String>,
@@ -129,7 +129,7 @@ impl Mirror {
         match Box::pin(self.mirror()).await {
             Ok(rows) => render(&rows, self.format),
             // A mirror that has stopped exits with 1.
-            Err(Failure::Inconclusive(why)) => Err(Failure::Refused(why)),
+            Err(Failure::Inconclusive(why)) => Err(Failure::Rejected(why)),
             Err(failure) => Err(timeout_as_unreachable(failure)),
         }
     }
@@ -138,7 +138,7 @@ impl Mirror {
         let connect = |to, config: &Option<_>| Connect::to(to, config.as_ref(), self.timeout);
         let mut target = Remote::open(&connect(&self.to, &self.to_config)).await?;
         if !target
-            .persist(configs::of_a_broker)
+            .with_retries(configs::for_any_broker)
             .await?
             .contains_key(HOSTS_CONFIG)
         {
@@ -150,9 +150,11 @@ impl Mirror {
         }
         let Some(from) = self.from.as_ref().filter(|_| !self.force) else {
             if self.from.is_some() {
-                complain(&"warning: --force ignores --from, and promotes mirrors of any source");
+                print_diagnostic(
+                    &"warning: --force ignores --from, and promotes mirrors of any source",
+                );
             }
-            return promote::forced(&self.selection, &mut target).await;
+            return promote::force_promote(&self.selection, &mut target).await;
         };
         let mut source = Remote::open(&connect(from, &self.from_config)).await?;
         if source.cluster.id == target.cluster.id {
@@ -162,11 +164,11 @@ impl Mirror {
             );
             return Err(Failure::Usage(why));
         }
-        self.selection.required(&mut source).await?;
+        self.selection.required_topics(&mut source).await?;
         if self.acls {
-            let all = acls::list(&mut source.client, acls::everything()).await?;
+            let all = acls::list(&mut source.client, acls::match_all()).await?;
             acls::create(&mut target.client, &all).await?;
-            complain(&format!("copied {}", super::counted(all.len(), "ACL")));
+            print_diagnostic(&format!("copied {}", super::pluralize(all.len(), "ACL")));
         }
         let progress = Progress::default();
         let worker = |_| Worker {
@@ -184,12 +186,12 @@ impl Mirror {
             copies: BTreeMap::new(),
             warned: BTreeSet::new(),
         };
-        let mut signals = Signals::new().map_err(|error| Failure::Refused(error.to_string()))?;
+        let mut signals = Signals::new().map_err(|error| Failure::Rejected(error.to_string()))?;
         tokio::select! {
-            done = Box::pin(run.all()) => done?,
+            done = Box::pin(run.execute()) => done?,
             never = progress.show() => match never {},
             signal = signals.next() => if !self.follow {
-                return Err(Failure::Refused(format!("{signal}: run the command again to resume")));
+                return Err(Failure::Rejected(format!("{signal}: run the command again to resume")));
             },
         }
         Ok(run.rows())
@@ -203,7 +205,7 @@ fn is_transient(failure: &Failure) -> bool {
         error => error,
     });
     let mut retriable = known.filter(ResponseError::is_retriable);
-    failure.is_of_the_connection()
+    failure.is_connection_error()
         || matches!(failure, Failure::Inconclusive(_))
         || retriable.any(|error| failure.is(error))
 }
@@ -216,8 +218,8 @@ impl Progress {
             let bytes = self.bytes.get();
             if bytes > shown {
                 let rate = (bytes - shown) / PROGRESS_INTERVAL.as_secs() / 1_000;
-                let (copied, left) = (bytes / 1_000, self.left.get().max(0));
-                complain(&format!(
+                let (copied, left) = (bytes / 1_000, self.remaining.get().max(0));
+                print_diagnostic(&format!(
                     "copied {copied} kB at {rate} kB/s; {left} offsets to go"
                 ));
                 shown = bytes;
@@ -227,7 +229,7 @@ impl Progress {
 }
 
 impl Run<'_> {
-    async fn all(&mut self) -> Result<(), Failure> {
+    async fn execute(&mut self) -> Result<(), Failure> {
         if self.arguments.follow {
             return self.follow().await;
         }
@@ -245,14 +247,16 @@ impl Run<'_> {
     async fn follow(&mut self) -> Result<(), Failure> {
         let mut is_failing = false;
         loop {
-            match self.follow_briefly().await {
+            match self.follow_one_interval().await {
                 Ok(true) => return Ok(()),
-                Ok(false) if std::mem::take(&mut is_failing) => complain(&"the copy has resumed"),
+                Ok(false) if std::mem::take(&mut is_failing) => {
+                    print_diagnostic(&"the copy has resumed")
+                }
                 Ok(false) => {}
                 Err(failure) if is_transient(&failure) => {
-                    complain(&format!("warning: {failure}; retrying"));
+                    print_diagnostic(&format!("warning: {failure}; retrying"));
                     is_failing = true;
-                    self.source.client.pause(SYNC_INTERVAL).await;
+                    self.source.client.sleep(SYNC_INTERVAL).await;
                 }
                 Err(failure) => return Err(failure),
             }
@@ -260,15 +264,15 @@ impl Run<'_> {
     }
 
     /// Follows for one [`SYNC_INTERVAL`]. Returns whether every topic has been promoted.
-    async fn follow_briefly(&mut self) -> Result<bool, Failure> {
+    async fn follow_one_interval(&mut self) -> Result<bool, Failure> {
         self.catch_up().await?;
         if self.mirrors().is_empty() && !self.topics.is_empty() {
             return Ok(true);
         }
         let due = self.source.client.monotonic() + SYNC_INTERVAL;
         while self.source.client.monotonic() < due {
-            self.source.client.pause(ROUND_PAUSE).await;
-            self.round().await?;
+            self.source.client.sleep(PASS_INTERVAL).await;
+            self.copy_pass().await?;
         }
         Ok(false)
     }
@@ -279,49 +283,50 @@ impl Run<'_> {
         // Read the group offsets before the records, so that the copy reaches every offset.
         let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
         let groups = selection.groups(&mut self.source, &mirrors, false).await?;
-        while !self.round().await? {
-            self.source.client.pause(ROUND_PAUSE).await;
+        while !self.copy_pass().await? {
+            self.source.client.sleep(PASS_INTERVAL).await;
             self.sync_topics().await?;
         }
         self.commit_offsets(&groups).await.map(drop)
     }
 
     /// Copies up to the current high watermarks. Returns whether every partition caught up.
-    async fn round(&mut self) -> Result<bool, Failure> {
-        let mut shares: Vec<Vec<&mut Copy>> = self.workers.iter().map(|_| Vec::new()).collect();
+    async fn copy_pass(&mut self) -> Result<bool, Failure> {
+        let mut shares: Vec<Vec<&mut PartitionCopy>> =
+            self.workers.iter().map(|_| Vec::new()).collect();
         let copies = self.copies.values_mut();
         let copies = copies.filter(|it| {
             self.topics
-                .get(&it.place.0)
+                .get(&it.topic_partition.0)
                 .is_some_and(|it| !it.is_promoted)
         });
         for (number, copy) in copies.enumerate() {
             shares[number % WORKERS].push(copy);
         }
-        let rounds = self.workers.iter_mut().zip(shares).map(|(worker, share)| {
+        let passes = self.workers.iter_mut().zip(shares).map(|(worker, share)| {
             worker.source.cluster = self.source.cluster.clone();
             worker.target.cluster = self.target.cluster.clone();
-            Box::pin(worker.round(share))
+            Box::pin(worker.copy_pass(share))
         });
-        let is_complete = join_all(rounds).await.into_iter().all(|complete| complete);
-        let mut stops: Vec<_> = self
+        let is_complete = join_all(passes).await.into_iter().all(|complete| complete);
+        let mut failures: Vec<_> = self
             .copies
             .values_mut()
-            .filter_map(|it| it.stopped.take())
+            .filter_map(|it| it.failure.take())
             .collect();
-        if stops.is_empty() {
+        if failures.is_empty() {
             return Ok(is_complete);
         }
-        stops.dedup();
-        let (transient, lasting): (Vec<_>, Vec<_>) = stops.into_iter().partition(is_transient);
-        let joined = |stops: &[Failure]| {
-            let lines: Vec<String> = stops.iter().map(ToString::to_string).collect();
-            lines.join(NEXT_COMPLAINT)
+        failures.dedup();
+        let (transient, permanent): (Vec<_>, Vec<_>) = failures.into_iter().partition(is_transient);
+        let joined = |failures: &[Failure]| {
+            let lines: Vec<String> = failures.iter().map(ToString::to_string).collect();
+            lines.join(MESSAGE_SEPARATOR)
         };
-        if !lasting.is_empty() {
-            return Err(Failure::Refused(joined(&lasting)));
+        if !permanent.is_empty() {
+            return Err(Failure::Rejected(joined(&permanent)));
         }
-        let lost = transient.iter().find(|it| it.is_of_the_connection());
+        let lost = transient.iter().find(|it| it.is_connection_error());
         Err(lost.map_or_else(|| Failure::Inconclusive(joined(&transient)), Clone::clone))
     }
 
@@ -333,17 +338,17 @@ impl Run<'_> {
 
     fn warn(&mut self, text: &str) {
         if self.warned.insert(text.to_owned()) {
-            complain(&format!("warning: {text}"));
+            print_diagnostic(&format!("warning: {text}"));
         }
     }
 
     fn rows(&self) -> Vec<Mirrored> {
         let rows = self.topics.iter().map(|(name, topic)| {
-            let places = || self.target.cluster.of(name);
+            let topic_partitions = || self.target.cluster.partitions_of(name);
             Mirrored {
                 topic: name.clone(),
-                partitions: places().count(),
-                copied_bytes: places()
+                partitions: topic_partitions().count(),
+                copied_bytes: topic_partitions()
                     .filter_map(|(at, _)| Some(self.copies.get(at)?.bytes))
                     .sum(),
                 state: match (topic.is_promoted, self.arguments.detach) {

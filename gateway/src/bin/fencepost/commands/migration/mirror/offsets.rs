@@ -4,48 +4,50 @@ use std::collections::BTreeMap;
 
 use super::Run;
 use crate::client::groups;
-use crate::commands::migration::select::Group;
+use crate::commands::migration::select::GroupOffsets;
 use crate::output::{Failure, check};
 
 /// ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID and REBALANCE_IN_PROGRESS: the group has members.
-const ACTIVE: [i16; 3] = [22, 25, 27];
+const GROUP_ACTIVE_ERRORS: [i16; 3] = [22, 25, 27];
 const METADATA_TOO_LARGE: i16 = 12;
 
 impl Run<'_> {
     /// Commits offsets on the target. Logs and returns the reasons for any that it skips.
     pub(super) async fn commit_offsets(
         &mut self,
-        groups: &BTreeMap<String, Group>,
+        groups: &BTreeMap<String, GroupOffsets>,
     ) -> Result<Vec<String>, Failure> {
         let mut skipped = Vec::new();
         for (name, group) in groups {
             let offsets = group.as_ref().map_err(|why| {
-                Failure::Refused(format!("{why}; leave the group out with --groups"))
+                Failure::Rejected(format!("{why}; leave the group out with --groups"))
             })?;
-            let there = self
+            let on_target = self
                 .target
-                .persist(async |it| groups::committed(it, name, false).await)
+                .with_retries(async |it| groups::committed(it, name, false).await)
                 .await?;
             let mut wanted = Vec::new();
-            for (place, it) in offsets {
+            for (topic_partition, it) in offsets {
                 let is_mirror = self
                     .topics
-                    .get(&place.0)
+                    .get(&topic_partition.0)
                     .is_some_and(|topic| !topic.is_promoted);
                 let log = self
                     .copies
-                    .get(place)
+                    .get(topic_partition)
                     .and_then(|copy| copy.log)
                     .filter(|_| is_mirror);
                 let Some(log) = log else { continue };
-                let (topic, partition) = place;
+                let (topic, partition) = topic_partition;
                 let offset = it.offset;
-                let why = match there.get(place) {
-                    Some(there) if (there.offset, &there.metadata) == (offset, &it.metadata) => {
+                let why = match on_target.get(topic_partition) {
+                    Some(on_target)
+                        if (on_target.offset, &on_target.metadata) == (offset, &it.metadata) =>
+                    {
                         continue;
                     }
                     // A rewind on the source looks the same as a consumer on the target.
-                    Some(there) if there.offset > offset => {
+                    Some(on_target) if on_target.offset > offset => {
                         "the target has a higher one, which is kept; make them equal with \
                          `fencepost group reset-offsets`"
                     }
@@ -53,7 +55,7 @@ impl Run<'_> {
                         "it is past the end of the log; reset it on the source"
                     }
                     _ => {
-                        wanted.push((place, offset, it.metadata.as_str()));
+                        wanted.push((topic_partition, offset, it.metadata.as_str()));
                         continue;
                     }
                 };
@@ -66,16 +68,16 @@ impl Run<'_> {
             }
             let commit = self
                 .target
-                .persist(async |it| groups::commit(it, name, wanted.clone()).await);
+                .with_retries(async |it| groups::commit(it, name, wanted.clone()).await);
             match commit.await?.into_values().next() {
-                Some(code) if ACTIVE.contains(&code) => {
+                Some(code) if GROUP_ACTIVE_ERRORS.contains(&code) => {
                     let why = format!(
                         "group {name} is active on the target, so its offsets are not copied"
                     );
                     self.warn(skipped.push_mut(why));
                 }
                 Some(METADATA_TOO_LARGE) => {
-                    return Err(Failure::Refused(format!(
+                    return Err(Failure::Rejected(format!(
                         "offsets of group {name} on the target: OFFSET_METADATA_TOO_LARGE (12); \
                          raise offset.metadata.max.bytes there"
                     )));
@@ -90,22 +92,23 @@ impl Run<'_> {
 
     /// Names the idle groups with an offset that only the target has. It may be the copy of one
     /// that was deleted on the source, to read the partition again.
-    pub(super) async fn surplus_offsets(
+    pub(super) async fn target_only_offsets(
         &mut self,
-        source: &BTreeMap<String, Group>,
+        source: &BTreeMap<String, GroupOffsets>,
     ) -> Result<Vec<String>, Failure> {
         let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
         let mut reasons = Vec::new();
         for (name, offsets) in selection.groups(&mut self.target, &mirrors, false).await? {
             let known = source.get(&name).and_then(|group| group.as_ref().ok());
             let surplus: Vec<_> = (offsets?.into_keys())
-                .filter(|place| known.is_none_or(|it| !it.contains_key(place)))
+                .filter(|topic_partition| known.is_none_or(|it| !it.contains_key(topic_partition)))
                 .map(|(topic, partition)| format!("{topic}-{partition}"))
                 .collect();
             if surplus.is_empty() {
                 continue;
             }
-            let described = (self.target).persist(async |it| groups::describe(it, &name).await);
+            let described =
+                (self.target).with_retries(async |it| groups::describe(it, &name).await);
             if described.await?.members.is_empty() {
                 reasons.push(format!(
                     "group {name}: only the target has an offset on {}; keep it by leaving the \

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use crate::client::batches::split;
 use crate::client::remote::{Bounds, Fetched};
-use crate::client::topics::Place;
+use crate::client::topics::PartitionId;
 use crate::output::Failure;
 
 /// The largest batch that the default store accepts.
@@ -18,41 +18,41 @@ const START_OVER: &str = "delete the topic on the target to copy it again";
 
 /// The copy of one partition.
 #[derive(Debug)]
-pub(super) struct Copy {
-    pub(super) place: Place,
+pub(super) struct PartitionCopy {
+    pub(super) topic_partition: PartitionId,
     source_id: Uuid,
     /// `delete.retention.ms`, if the source is compacted.
-    pub(super) tombstone_ms: Option<i64>,
+    pub(super) delete_retention_ms: Option<i64>,
     /// `None` until it has been read from the target.
-    pub(super) log: Option<Log>,
+    pub(super) log: Option<TargetLog>,
     /// The source's bounds at the start of this pass.
-    pub(super) goal: Bounds,
+    pub(super) source_bounds: Bounds,
     /// When the copy was last known to be complete; `None` during the first copy.
     pub(super) caught_up_ms: Option<i64>,
     /// When the first copy imported its first records; cleared once it is complete.
-    pub(super) first_ms: Option<i64>,
+    pub(super) first_import_ms: Option<i64>,
     /// Consecutive fetches of this partition alone that were empty.
     pub(super) empty_fetches: u32,
     pub(super) bytes: u64,
-    pub(super) stopped: Option<Failure>,
+    pub(super) failure: Option<Failure>,
 }
 
 /// The target's log.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Log {
+pub(super) struct TargetLog {
     pub(super) start: i64,
     pub(super) end: i64,
     /// Its last batch, unless that is a filler.
     pub(super) last: Option<BatchHeader>,
     /// The source's leader epoch at which the last batch was verified to match the source.
-    pub(super) checked: Option<i32>,
+    pub(super) verified_epoch: Option<i32>,
 }
 
 /// Batches to import, and the state of the target log after the import.
 #[derive(Debug)]
 pub(super) struct Import {
     pub(super) records: BytesMut,
-    pub(super) log: Log,
+    pub(super) log: TargetLog,
 }
 
 #[derive(Debug)]
@@ -67,36 +67,43 @@ pub(super) fn is_filler(header: &BatchHeader) -> bool {
     header.records_count == 0 && header.producer_id == ProducerId(-1)
 }
 
-impl Copy {
-    pub(super) fn new(place: Place, source_id: Uuid) -> Self {
+impl PartitionCopy {
+    pub(super) fn new(topic_partition: PartitionId, source_id: Uuid) -> Self {
         Self {
-            place,
+            topic_partition,
             source_id,
-            tombstone_ms: None,
+            delete_retention_ms: None,
             log: None,
-            goal: Bounds::default(),
+            source_bounds: Bounds::default(),
             caught_up_ms: None,
-            first_ms: None,
+            first_import_ms: None,
             empty_fetches: 0,
             bytes: 0,
-            stopped: None,
+            failure: None,
         }
     }
 
     pub(super) fn stop(&mut self, why: &str) {
-        self.stopped = Some(Failure::Refused(format!(
+        self.failure = Some(Failure::Rejected(format!(
             "{}-{}: {why}",
-            self.place.0, self.place.1
+            self.topic_partition.0, self.topic_partition.1
         )));
     }
 
     /// Whether the last copied batch is yet to be compared with the source at this leader epoch.
-    fn is_unchecked(&self, log: Log, epoch: i32) -> bool {
-        log.last.is_some() && log.end > self.goal.start && log.checked != Some(epoch)
+    fn needs_divergence_check(&self, log: TargetLog, epoch: i32) -> bool {
+        log.last.is_some()
+            && log.end > self.source_bounds.start
+            && log.verified_epoch != Some(epoch)
     }
 
-    pub(super) fn next(&self, log: Log, epoch: i32, skips_deleted: bool) -> Result<Step, String> {
-        let (Bounds { start, end, .. }, copied) = (self.goal, log.end);
+    pub(super) fn next(
+        &self,
+        log: TargetLog,
+        epoch: i32,
+        skips_deleted: bool,
+    ) -> Result<Step, String> {
+        let (Bounds { start, end, .. }, copied) = (self.source_bounds, log.end);
         if copied > end {
             return Err(format!(
                 "the source was truncated: it ends at offset {end}, but {copied} was reached; \
@@ -110,7 +117,7 @@ impl Copy {
                 start - 1
             ));
         }
-        Ok(if self.is_unchecked(log, epoch) {
+        Ok(if self.needs_divergence_check(log, epoch) {
             Step::Fetch(copied - 1)
         } else if copied.max(start) < end {
             Step::Fetch(copied.max(start))
@@ -130,7 +137,7 @@ impl Copy {
     /// records may be skipped.
     pub(super) fn plan(
         &mut self,
-        log: Log,
+        log: TargetLog,
         (from, fetched): (i64, Fetched),
         now_ms: Option<i64>,
     ) -> Result<Import, String> {
@@ -143,7 +150,7 @@ impl Copy {
             records: BytesMut::new(),
             log,
         };
-        let mut is_unchecked = self.is_unchecked(log, fetched.leader_epoch);
+        let mut is_unchecked = self.needs_divergence_check(log, fetched.leader_epoch);
         if is_unchecked && from >= log.end {
             // The leader changed during the fetch.
             return Ok(import);
@@ -156,10 +163,15 @@ impl Copy {
         while let Some(batch) = split(&mut rest)? {
             let header = *batch.header();
             if std::mem::take(&mut is_unchecked) {
-                self.check_last(log, &header)?;
+                self.check_divergence(log, &header)?;
             }
-            reached = reached.max(header.last_offset().saturating_add(1).min(self.goal.end));
-            if header.base_offset >= self.goal.end {
+            reached = reached.max(
+                header
+                    .last_offset()
+                    .saturating_add(1)
+                    .min(self.source_bounds.end),
+            );
+            if header.base_offset >= self.source_bounds.end {
                 break;
             }
             if header.last_offset() >= import.log.end && !is_filler(&header) {
@@ -173,10 +185,10 @@ impl Copy {
             import.log.last.map_or(-1, |last| last.max_timestamp),
         )?;
         if !is_unchecked {
-            import.log.checked = Some(fetched.leader_epoch);
+            import.log.verified_epoch = Some(fetched.leader_epoch);
         }
         if self.caught_up_ms.is_none() && !import.records.is_empty() {
-            self.first_ms = self.first_ms.or(now_ms);
+            self.first_import_ms = self.first_import_ms.or(now_ms);
         }
         Ok(import)
     }
@@ -186,7 +198,7 @@ impl Copy {
     /// proves it, and a filler cannot be undone.
     pub(super) fn plan_empty_tail(
         &mut self,
-        log: Log,
+        log: TargetLog,
         last: &Fetched,
         skips_deleted: bool,
     ) -> Result<Import, String> {
@@ -194,7 +206,7 @@ impl Copy {
             records: BytesMut::new(),
             log,
         };
-        let end = self.goal.end;
+        let end = self.source_bounds.end;
         if !last.is_empty() || last.data.high_watermark != end || last.topic_id != self.source_id {
             return Ok(import);
         }
@@ -202,20 +214,20 @@ impl Copy {
             return Err(format!(
                 "the source returns no records for its last offsets, {} to {}; if compaction \
                  removed them, write one more record to the partition, or pass --skip-deleted",
-                log.end.max(self.goal.start),
+                log.end.max(self.source_bounds.start),
                 end - 1
             ));
         }
         import.fill(end, log.last.map_or(-1, |last| last.max_timestamp))?;
-        import.log.checked = Some(last.leader_epoch);
+        import.log.verified_epoch = Some(last.leader_epoch);
         self.empty_fetches = 0;
         Ok(import)
     }
 
     /// Compares the last copied batch with the first that the source returns from its last offset.
-    fn check_last(&self, log: Log, found: &BatchHeader) -> Result<(), String> {
+    fn check_divergence(&self, log: TargetLog, found: &BatchHeader) -> Result<(), String> {
         let origin = |it: &BatchHeader| (it.last_offset(), it.producer_id, it.base_sequence);
-        let is_same = log.last.is_some_and(|last| match self.tombstone_ms {
+        let is_same = log.last.is_some_and(|last| match self.delete_retention_ms {
             None => (last.base_offset, last.crc) == (found.base_offset, found.crc),
             // Compaction rewrites and removes batches.
             Some(_) => {
@@ -231,12 +243,16 @@ impl Copy {
     }
 
     /// A gap may hide a tombstone or a marker that records copied earlier depend on.
-    fn check_gap(&self, log: Log, next: i64, now_ms: Option<i64>) -> Result<(), String> {
-        let since = self.first_ms.or(self.caught_up_ms);
-        let (Some(now), Some(since), Some(limit)) = (now_ms, since, self.tombstone_ms) else {
+    fn check_gap(&self, log: TargetLog, next: i64, now_ms: Option<i64>) -> Result<(), String> {
+        let since = self.first_import_ms.or(self.caught_up_ms);
+        let (Some(now), Some(since), Some(limit)) = (now_ms, since, self.delete_retention_ms)
+        else {
             return Ok(());
         };
-        if next <= log.end || log.end <= self.goal.start || now.saturating_sub(since) <= limit {
+        if next <= log.end
+            || log.end <= self.source_bounds.start
+            || now.saturating_sub(since) <= limit
+        {
             return Ok(());
         }
         Err(format!(

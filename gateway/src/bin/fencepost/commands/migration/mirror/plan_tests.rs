@@ -2,11 +2,11 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use store_adapter::ids::LeaderEpoch;
 
 use super::*;
-use crate::commands::produce::batch::{Pending, Producer};
+use crate::commands::produce::batch::{BatchBuilder, Producer};
 
 /// Two records from `offset`, whose sequence number and value are `number`.
 fn batch(offset: i64, number: u8) -> Bytes {
-    let mut pending = Pending::default();
+    let mut pending = BatchBuilder::default();
     for _ in 0..2 {
         pending.push(0, 77, (None, Some(&[number])), &[]);
     }
@@ -16,7 +16,7 @@ fn batch(offset: i64, number: u8) -> Bytes {
         is_transactional: false,
     };
     pending
-        .batch(producer, Sequence(number.into()))
+        .build(producer, Sequence(number.into()))
         .stamp(offset, LeaderEpoch(5))
         .to_bytes()
 }
@@ -32,29 +32,29 @@ fn fetched(batches: &[Bytes]) -> Fetched {
     }
 }
 
-fn copy(start: i64, end: i64, tombstone_ms: Option<i64>) -> Copy {
-    let goal = Bounds {
+fn copy(start: i64, end: i64, delete_retention_ms: Option<i64>) -> PartitionCopy {
+    let source_bounds = Bounds {
         start,
         stable: end,
         end,
     };
-    Copy {
-        tombstone_ms,
-        goal,
-        ..Copy::new(("t".to_owned(), 0), Uuid::nil())
+    PartitionCopy {
+        delete_retention_ms,
+        source_bounds,
+        ..PartitionCopy::new(("t".to_owned(), 0), Uuid::nil())
     }
 }
 
-const EMPTY: Log = Log {
+const EMPTY: TargetLog = TargetLog {
     start: 0,
     end: 0,
     last: None,
-    checked: None,
+    verified_epoch: None,
 };
 
 /// A log that ends with `batch(8, 1)`, as it is read from the target.
-fn resumed() -> Log {
-    Log {
+fn resumed() -> TargetLog {
+    TargetLog {
         end: 10,
         last: BatchHeader::read(&batch(8, 1)).ok(),
         ..EMPTY
@@ -62,7 +62,7 @@ fn resumed() -> Log {
 }
 
 /// First offset, last offset and record count of each batch.
-fn shape(mut import: Import) -> Vec<(i64, i64, i32)> {
+fn batch_ranges(mut import: Import) -> Vec<(i64, i64, i32)> {
     let mut rest = import.take_records();
     let headers = std::iter::from_fn(|| Some(*split(&mut rest).unwrap()?.header()));
     headers
@@ -71,7 +71,7 @@ fn shape(mut import: Import) -> Vec<(i64, i64, i32)> {
 }
 
 #[test]
-fn gaps_become_fillers_and_copying_ends_at_the_goal() {
+fn gaps_get_empty_batches_and_copy_stops_at_high_watermark() {
     let far = (1 << 31) + 5;
     let fetch = fetched(&[batch(far, 0), batch(far + 4, 1), batch(far + 6, 2)]);
     let import = copy(far + 1, far + 6, None)
@@ -85,11 +85,11 @@ fn gaps_become_fillers_and_copying_ends_at_the_goal() {
         (far + 2, far + 3, 0),
         (far + 4, far + 5, 2),
     ];
-    assert_eq!(shape(import), expected);
+    assert_eq!(batch_ranges(import), expected);
 }
 
 #[test]
-fn the_last_batch_is_compared_at_startup_and_after_a_leader_change() {
+fn divergence_is_checked_at_startup_and_after_leader_change() {
     let mut copy = copy(0, 12, None);
     assert!(matches!(copy.next(resumed(), 5, false), Ok(Step::Fetch(9))));
     let import = copy
@@ -100,23 +100,23 @@ fn the_last_batch_is_compared_at_startup_and_after_a_leader_change() {
         copy.next(import.log, 6, false),
         Ok(Step::Fetch(11))
     ));
-    assert_eq!(shape(import), [(10, 11, 2)]);
+    assert_eq!(batch_ranges(import), [(10, 11, 2)]);
     for other in [batch(8, 9), batch(9, 1), batch(10, 1)] {
         let error = copy
             .plan(resumed(), (9, fetched(&[other])), None)
             .unwrap_err();
         assert!(error.contains("other records at offset 9"), "{error}");
     }
-    let under_old_leader = Log {
-        checked: Some(4),
+    let under_old_leader = TargetLog {
+        verified_epoch: Some(4),
         ..resumed()
     };
     let import = copy.plan(under_old_leader, (10, fetched(&[batch(10, 2)])), None);
-    assert_eq!(shape(import.unwrap()), []);
+    assert_eq!(batch_ranges(import.unwrap()), []);
 }
 
 #[test]
-fn a_source_that_lost_records_stops_the_copy() {
+fn truncation_deletion_or_legacy_format_stops_the_copy() {
     assert!(
         copy(0, 9, None)
             .next(resumed(), 5, true)
@@ -143,12 +143,12 @@ fn a_source_that_lost_records_stops_the_copy() {
 }
 
 #[test]
-fn a_compacted_gap_is_filled_only_while_its_tombstones_are_kept() {
+fn compacted_gap_is_filled_only_within_delete_retention() {
     let mut copy = copy(0, 20, Some(100));
     copy.caught_up_ms = Some(1_000);
     let mut plan = |batches: &[Bytes], now| copy.plan(resumed(), (9, fetched(batches)), Some(now));
     assert_eq!(
-        shape(plan(&[batch(14, 2)], 1_100).unwrap()),
+        batch_ranges(plan(&[batch(14, 2)], 1_100).unwrap()),
         [(10, 13, 0), (14, 15, 2)]
     );
     assert!(
@@ -159,13 +159,16 @@ fn a_compacted_gap_is_filled_only_while_its_tombstones_are_kept() {
 }
 
 #[test]
-fn empty_responses_become_a_gap_only_on_request() {
+fn empty_tail_is_filled_only_with_skip_deleted() {
     let mut copy = copy(0, 20, Some(100));
     for _ in 0..10 {
         let import = copy.plan(resumed(), (9, fetched(&[])), None);
-        assert_eq!(shape(import.unwrap()), []);
+        assert_eq!(batch_ranges(import.unwrap()), []);
     }
-    let mut tail = |last: Fetched, skips| copy.plan_empty_tail(resumed(), &last, skips).map(shape);
+    let mut tail = |last: Fetched, skips| {
+        copy.plan_empty_tail(resumed(), &last, skips)
+            .map(batch_ranges)
+    };
     let error = tail(fetched(&[]), false).unwrap_err();
     assert!(error.contains("last offsets, 10 to 19"), "{error}");
     assert_eq!(tail(fetched(&[]), true).unwrap(), [(10, 19, 0)]);

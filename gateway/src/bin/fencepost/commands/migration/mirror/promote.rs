@@ -12,12 +12,12 @@ use super::{Mirrored, Run};
 use crate::client::configs;
 use crate::client::groups::describe;
 use crate::client::remote::{Bounds, Remote, all};
-use crate::client::topics::Place;
+use crate::client::topics::PartitionId;
 use crate::commands::migration::select::Selection;
-use crate::output::{Failure, NEXT_COMPLAINT, complain};
+use crate::output::{Failure, MESSAGE_SEPARATOR, print_diagnostic};
 
 /// How long the source's end offsets must remain unchanged.
-const QUIET: Duration = Duration::from_secs(5);
+const QUIET_PERIOD: Duration = Duration::from_secs(5);
 /// Maximum number of reasons to print.
 const REASONS_MAX: usize = 20;
 
@@ -25,9 +25,12 @@ impl Run<'_> {
     /// Promotes the mirrors, which have just caught up, if no client still uses the source.
     pub(super) async fn cut_over(&mut self) -> Result<(), Failure> {
         let mirrors = self.mirrors();
-        self.source.client.pause(QUIET).await;
-        let mut reasons = self.unfinished(&mirrors).await?;
-        let mut new = self.arguments.selection.matching(&self.source.cluster);
+        self.source.client.sleep(QUIET_PERIOD).await;
+        let mut reasons = self.unfinished_partitions(&mirrors).await?;
+        let mut new = self
+            .arguments
+            .selection
+            .matching_topics(&self.source.cluster);
         new.retain(|name| !self.topics.contains_key(name));
         reasons.extend(new.iter().map(|it| format!("topic {it} was just created")));
         let groups = self
@@ -38,7 +41,7 @@ impl Run<'_> {
         for (name, group) in &groups {
             let described = self
                 .source
-                .persist(async |it| describe(it, name).await)
+                .with_retries(async |it| describe(it, name).await)
                 .await?;
             if !described.members.is_empty() {
                 reasons.push(format!("group {name} still has members on the source"));
@@ -51,37 +54,41 @@ impl Run<'_> {
             );
         }
         let advice = "nothing was promoted; stop those clients and run the command again";
-        fail_for(reasons, advice)?;
+        fail_if_any(reasons, advice)?;
         let advice = "nothing was promoted, because those groups would resume at other records; \
                       correct their offsets, or leave them out with --groups";
         let mut reasons = self.commit_offsets(&groups).await?;
-        reasons.extend(self.surplus_offsets(&groups).await?);
-        fail_for(reasons, advice)?;
+        reasons.extend(self.target_only_offsets(&groups).await?);
+        fail_if_any(reasons, advice)?;
         self.make_writable().await?;
         let advice = "the topics are promoted, but a client still used the source; its last \
                       records are not on the target";
-        fail_for(self.unfinished(&mirrors).await?, advice)
+        fail_if_any(self.unfinished_partitions(&mirrors).await?, advice)
     }
 
     /// How the source's partitions differ from their copies.
-    async fn unfinished(&mut self, topics: &[String]) -> Result<Vec<String>, Failure> {
+    async fn unfinished_partitions(&mut self, topics: &[String]) -> Result<Vec<String>, Failure> {
         self.source.refresh().await?;
         // A partition that the source no longer lists is an error.
         let copied = self.copies.keys();
-        let copied = copied.filter(|place| topics.binary_search(&place.0).is_ok());
-        let listed = self.source.cluster.places(topics);
-        let places: BTreeSet<&Place> = copied.chain(&listed).collect();
-        let bounds = all(self.source.bounds(places).await)?;
-        let reasons = bounds.iter().filter_map(|(place, bounds)| {
+        let copied =
+            copied.filter(|topic_partition| topics.binary_search(&topic_partition.0).is_ok());
+        let listed = self.source.cluster.partition_ids(topics);
+        let topic_partitions: BTreeSet<&PartitionId> = copied.chain(&listed).collect();
+        let bounds = all(self.source.bounds(topic_partitions).await)?;
+        let reasons = bounds.iter().filter_map(|(topic_partition, bounds)| {
             let copied = self
                 .copies
-                .get(place)
+                .get(topic_partition)
                 .and_then(|copy| copy.log)
                 .map(|log| log.end);
             if copied != Some(bounds.end) {
-                return Some(format!("{}-{} is still being written to", place.0, place.1));
+                return Some(format!(
+                    "{}-{} is still being written to",
+                    topic_partition.0, topic_partition.1
+                ));
             }
-            open_transaction(place, bounds)
+            open_transaction(topic_partition, bounds)
         });
         Ok(reasons.collect())
     }
@@ -96,30 +103,30 @@ impl Run<'_> {
     }
 }
 
-fn open_transaction((topic, partition): &Place, bounds: &Bounds) -> Option<String> {
+fn open_transaction((topic, partition): &PartitionId, bounds: &Bounds) -> Option<String> {
     let offset = bounds.stable;
     (offset < bounds.end)
         .then(|| format!("{topic}-{partition} has an open transaction from offset {offset}"))
 }
 
-fn fail_for(mut reasons: Vec<String>, advice: &str) -> Result<(), Failure> {
+fn fail_if_any(mut reasons: Vec<String>, advice: &str) -> Result<(), Failure> {
     if reasons.is_empty() {
         return Ok(());
     }
     reasons.truncate(REASONS_MAX);
     reasons.push(advice.to_owned());
-    Err(Failure::Refused(reasons.join(NEXT_COMPLAINT)))
+    Err(Failure::Rejected(reasons.join(MESSAGE_SEPARATOR)))
 }
 
 /// Promotes the target's selected mirrors as they are.
-pub(super) async fn forced(
+pub(super) async fn force_promote(
     selection: &Selection,
     target: &mut Remote,
 ) -> Result<Vec<Mirrored>, Failure> {
-    let names = selection.required(target).await?;
+    let names = selection.required_topics(target).await?;
     let mut mirrors = Vec::new();
     for (name, configs) in target
-        .persist(async |it| configs::of_each(it, &names).await)
+        .with_retries(async |it| configs::by_topic(it, &names).await)
         .await?
     {
         mirrors.extend(configs?.contains_key(SOURCE_CONFIG).then_some(name));
@@ -131,7 +138,7 @@ pub(super) async fn forced(
     }
     promote(target, &mirrors).await?;
     let rows = mirrors.into_iter().map(|topic| Mirrored {
-        partitions: target.cluster.of(&topic).count(),
+        partitions: target.cluster.partitions_of(&topic).count(),
         topic,
         copied_bytes: 0,
         state: "promoted",
@@ -142,13 +149,13 @@ pub(super) async fn forced(
 /// Closes the topics to imports first, so that no transaction can be opened after the abort.
 async fn promote(target: &mut Remote, topics: &[String]) -> Result<(), Failure> {
     for (name, configs) in target
-        .persist(async |it| configs::of_each(it, topics).await)
+        .with_retries(async |it| configs::by_topic(it, topics).await)
         .await?
     {
         if !configs::is_mirror(&configs?) {
             continue;
         }
-        let bounds = all(target.bounds(&target.cluster.places([&name])).await)?;
+        let bounds = all(target.bounds(&target.cluster.partition_ids([&name])).await)?;
         let promoted = BTreeMap::from([
             (PROMOTED_CONFIG.to_owned(), "true".to_owned()),
             (COPIED_CONFIG.to_owned(), sum_of_ends(&bounds)),
@@ -156,9 +163,9 @@ async fn promote(target: &mut Remote, topics: &[String]) -> Result<(), Failure> 
         set_configs(target, &name, &promoted).await?;
         for open in bounds
             .iter()
-            .filter_map(|(place, bounds)| open_transaction(place, bounds))
+            .filter_map(|(topic_partition, bounds)| open_transaction(topic_partition, bounds))
         {
-            complain(&format!(
+            print_diagnostic(&format!(
                 "warning: {open}; it is aborted here, but the source may commit it"
             ));
         }
@@ -167,8 +174,8 @@ async fn promote(target: &mut Remote, topics: &[String]) -> Result<(), Failure> 
     abort.unknown_tagged_fields.insert(ABORT_TAG, Bytes::new());
     let aborts = target
         .cluster
-        .places(topics)
+        .partition_ids(topics)
         .into_iter()
-        .map(|place| (place, abort.clone()));
+        .map(|topic_partition| (topic_partition, abort.clone()));
     all(target.produce(ACKS, &aborts.collect()).await).map(drop)
 }

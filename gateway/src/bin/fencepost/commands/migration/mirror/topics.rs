@@ -12,17 +12,17 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, IncrementalAlterConfigsRequest, TopicName,
 };
 
-use super::plan::Copy;
-use super::{ROUND_PAUSE, Run, is_transient};
-use crate::client::configs::{self, Described, OF_TOPIC, Source};
+use super::plan::PartitionCopy;
+use super::{PASS_INTERVAL, Run, is_transient};
+use crate::client::configs::{self, ConfigMap, Source, TOPIC_RESOURCE};
 use crate::client::remote::{Bounds, Remote, all};
-use crate::client::topics::{Place, text};
+use crate::client::topics::{PartitionId, str_bytes};
 use crate::commands::migration::portable::{self, Configs, Portable, portable};
-use crate::output::{Failure, check, check_said};
+use crate::output::{Failure, check, check_with_message};
 
 /// REQUEST_TIMED_OUT, TOPIC_ALREADY_EXISTS and INVALID_PARTITIONS: the change may have been made,
 /// by a retry or by another mirror. The next refresh of the topics shows whether it was.
-const MAYBE_DONE: [i16; 3] = [7, 36, 37];
+const MAYBE_APPLIED_ERRORS: [i16; 3] = [7, 36, 37];
 
 #[derive(Debug)]
 pub(super) struct Topic {
@@ -32,38 +32,41 @@ pub(super) struct Topic {
 impl Run<'_> {
     /// Updates the target's topics to match the source, and lists their partitions in `copies`.
     pub(super) async fn sync_topics(&mut self) -> Result<(), Failure> {
-        let mut late = None;
+        let mut deadline = None;
         loop {
-            let failure = match self.look_at_topics().await {
+            let failure = match self.try_sync_topics().await {
                 Ok(true) => return Ok(()),
                 Ok(false) => {
                     Failure::TimedOut("the target has not applied a topic change".to_owned())
                 }
                 // A topic is being created or deleted. A lost connection was retried already.
-                Err(why) if is_transient(&why) && !why.is_of_the_connection() => why,
+                Err(why) if is_transient(&why) && !why.is_connection_error() => why,
                 Err(why) => return Err(why),
             };
-            if self.target.client.monotonic() > *late.get_or_insert(self.target.deadline()) {
+            if self.target.client.monotonic() > *deadline.get_or_insert(self.target.deadline()) {
                 return Err(failure);
             }
-            self.target.client.pause(ROUND_PAUSE / 4).await;
+            self.target.client.sleep(PASS_INTERVAL / 4).await;
         }
     }
 
     /// Returns whether nothing had to be changed.
-    async fn look_at_topics(&mut self) -> Result<bool, Failure> {
+    async fn try_sync_topics(&mut self) -> Result<bool, Failure> {
         self.source.refresh().await?;
         self.target.refresh().await?;
-        let names = self.arguments.selection.matching(&self.source.cluster);
+        let names = self
+            .arguments
+            .selection
+            .matching_topics(&self.source.cluster);
         let mut present = names.clone();
         present.retain(|name| self.target.cluster.topics.contains_key(name));
         let source = self
             .source
-            .persist(async |it| configs::of_each(it, &names).await)
+            .with_retries(async |it| configs::by_topic(it, &names).await)
             .await?;
         let target = self
             .target
-            .persist(async |it| configs::of_each(it, &present).await)
+            .with_retries(async |it| configs::by_topic(it, &present).await)
             .await?;
         // Every topic is checked before any is changed.
         let mut checked = Vec::new();
@@ -71,43 +74,43 @@ impl Run<'_> {
             check(self.source.cluster.topics[&name].code, || {
                 format!("source topic {name}")
             })?;
-            let there = target
+            let on_target = target
                 .get(&name)
                 .map(|it| it.as_ref().map_err(Clone::clone))
                 .transpose()?;
-            if let Some(there) = there {
-                self.check_identity(&name, there)?;
+            if let Some(on_target) = on_target {
+                self.check_identity(&name, on_target)?;
                 // Check only on first sight: `--follow` just stops copying a topic promoted later.
                 if !self.topics.contains_key(&name) {
-                    self.check_complete(&name, there).await?;
+                    self.check_complete(&name, on_target).await?;
                 }
             }
             let configs = configs?;
-            if there.is_none_or(configs::is_mirror)
+            if on_target.is_none_or(configs::is_mirror)
                 && let Some(why) = portable(&configs).blockers.pop()
             {
-                return Err(Failure::Refused(format!(
+                return Err(Failure::Rejected(format!(
                     "topic {name}: {why}, or leave the topic out with --topics"
                 )));
             }
-            checked.push((name, configs, there));
+            checked.push((name, configs, on_target));
         }
         let gone = (self.topics).extract_if(.., |name, _| names.binary_search(name).is_err());
         for (name, _) in gone.collect::<Vec<_>>() {
             let why = format!("topic {name} was deleted on the source; its mirror is kept");
             if !self.arguments.follow {
-                return Err(Failure::Refused(format!(
+                return Err(Failure::Rejected(format!(
                     "{why}, but may be incomplete. Run the command again for the other topics"
                 )));
             }
             self.warn(&why);
         }
         let mut is_settled = true;
-        for (name, configs, there) in checked {
-            let is_promoted = there.is_some_and(|there| !configs::is_mirror(there));
+        for (name, configs, on_target) in checked {
+            let is_promoted = on_target.is_some_and(|on_target| !configs::is_mirror(on_target));
             self.topics.insert(name.clone(), Topic { is_promoted });
             if !is_promoted {
-                is_settled &= self.sync_topic(&name, &configs, there).await?;
+                is_settled &= self.sync_topic(&name, &configs, on_target).await?;
             }
         }
         Ok(is_settled)
@@ -121,8 +124,8 @@ impl Run<'_> {
         )
     }
 
-    fn check_identity(&self, name: &str, there: &Described) -> Result<(), Failure> {
-        let found = configs::value(there, SOURCE_CONFIG);
+    fn check_identity(&self, name: &str, on_target: &ConfigMap) -> Result<(), Failure> {
+        let found = configs::value(on_target, SOURCE_CONFIG);
         let why = match found.map(|found| (found, found.rsplit_once('/'))) {
             Some((found, _)) if found == self.identity(name) => return Ok(()),
             Some((_, Some((cluster, _)))) if cluster == self.source.cluster.id => {
@@ -131,21 +134,25 @@ impl Run<'_> {
             Some((found, _)) => format!("on the target is a mirror of another cluster ({found})"),
             None => "already exists on the target and is not a mirror".to_owned(),
         };
-        Err(Failure::Refused(format!(
+        Err(Failure::Rejected(format!(
             "topic {name} {why}; delete it on the target, or leave it out with --topics"
         )))
     }
 
     /// Fails if the source's end offsets have moved since the topic was promoted.
-    async fn check_complete(&mut self, name: &String, there: &Described) -> Result<(), Failure> {
-        let Some(copied) = configs::value(there, COPIED_CONFIG) else {
+    async fn check_complete(
+        &mut self,
+        name: &String,
+        on_target: &ConfigMap,
+    ) -> Result<(), Failure> {
+        let Some(copied) = configs::value(on_target, COPIED_CONFIG) else {
             return Ok(());
         };
-        let places = self.source.cluster.places([name]);
-        if sum_of_ends(&all(self.source.bounds(&places).await)?) == copied {
+        let topic_partitions = self.source.cluster.partition_ids([name]);
+        if sum_of_ends(&all(self.source.bounds(&topic_partitions).await)?) == copied {
             return Ok(());
         }
-        Err(Failure::Refused(format!(
+        Err(Failure::Rejected(format!(
             "topic {name} was already promoted or detached, and lacks newer source records; \
              delete it on the target to copy it again, or leave it out with --topics"
         )))
@@ -154,8 +161,8 @@ impl Run<'_> {
     async fn sync_topic(
         &mut self,
         name: &str,
-        source: &Described,
-        there: Option<&Described>,
+        source: &ConfigMap,
+        on_target: Option<&ConfigMap>,
     ) -> Result<bool, Failure> {
         let Portable {
             kept: mut wanted,
@@ -165,17 +172,19 @@ impl Run<'_> {
         for why in skipped {
             self.warn(&format!("topic {name}: a config is not copied: {why}"));
         }
-        let count = |of: &Remote| i32::try_from(of.cluster.of(name).count()).unwrap_or(i32::MAX);
+        let count =
+            |of: &Remote| i32::try_from(of.cluster.partitions_of(name).count()).unwrap_or(i32::MAX);
         let partitions = count(&self.source);
-        let Some(there) = there else {
-            self.copies.retain(|place, _| place.0 != name);
+        let Some(on_target) = on_target else {
+            self.copies
+                .retain(|topic_partition, _| topic_partition.0 != name);
             wanted.insert(SOURCE_CONFIG.to_owned(), self.identity(name));
             return create(&mut self.target, name, partitions, &wanted)
                 .await
                 .map(|()| false);
         };
         let is_set = |key: &String, value: &String| {
-            there
+            on_target
                 .get(key)
                 .is_some_and(|it| it.source == Source::Topic && it.value.as_ref() == Some(value))
         };
@@ -186,43 +195,45 @@ impl Run<'_> {
                 .map(|()| false);
         }
         if count(&self.target) < partitions {
-            return grow(&mut self.target, name, partitions)
+            return add_partitions(&mut self.target, name, partitions)
                 .await
                 .map(|()| false);
         }
         let retention =
             portable::value(source, "delete.retention.ms").and_then(|it| it.parse().ok());
-        let tombstone_ms = configs::is_compacted(source).then_some(retention.unwrap_or(i64::MAX));
-        for (place, _) in self.source.cluster.of(name) {
-            let new = || Copy::new(place.clone(), self.source.cluster.topic_id(name));
+        let delete_retention_ms =
+            configs::is_compacted(source).then_some(retention.unwrap_or(i64::MAX));
+        for (topic_partition, _) in self.source.cluster.partitions_of(name) {
+            let new =
+                || PartitionCopy::new(topic_partition.clone(), self.source.cluster.topic_id(name));
             self.copies
-                .entry(place.clone())
+                .entry(topic_partition.clone())
                 .or_insert_with(new)
-                .tombstone_ms = tombstone_ms;
+                .delete_retention_ms = delete_retention_ms;
         }
         Ok(true)
     }
 }
 
 /// The value of [`COPIED_CONFIG`] for partitions with these bounds.
-pub(super) fn sum_of_ends(bounds: &BTreeMap<Place, Bounds>) -> String {
+pub(super) fn sum_of_ends(bounds: &BTreeMap<PartitionId, Bounds>) -> String {
     let ends = bounds.values().map(|bounds| i128::from(bounds.end));
     ends.sum::<i128>().to_string()
 }
 
 fn check_change(
     code: i16,
-    said: Option<&kafka_protocol::protocol::StrBytes>,
+    message: Option<&kafka_protocol::protocol::StrBytes>,
     topic: &str,
 ) -> Result<(), Failure> {
     // INVALID_PARTITIONS (37) is also returned when a partition limit is exceeded.
-    let is_limit = code == 37 && !said.is_some_and(|said| said.contains("already"));
-    let code = if MAYBE_DONE.contains(&code) && !is_limit {
+    let is_limit = code == 37 && !message.is_some_and(|message| message.contains("already"));
+    let code = if MAYBE_APPLIED_ERRORS.contains(&code) && !is_limit {
         0
     } else {
         code
     };
-    check_said(code, said, || format!("topic {topic} on the target"))
+    check_with_message(code, message, || format!("topic {topic} on the target"))
 }
 
 pub(in crate::commands::migration) async fn create(
@@ -233,30 +244,30 @@ pub(in crate::commands::migration) async fn create(
 ) -> Result<(), Failure> {
     let configs = configs.iter().map(|(key, value)| {
         CreatableTopicConfig::default()
-            .with_name(text(key))
-            .with_value(Some(text(value)))
+            .with_name(str_bytes(key))
+            .with_value(Some(str_bytes(value)))
     });
     let topic = CreatableTopic::default()
-        .with_name(TopicName(text(name)))
+        .with_name(TopicName(str_bytes(name)))
         .with_num_partitions(partitions)
         .with_replication_factor(-1)
         .with_configs(configs.collect());
     let request = CreateTopicsRequest::default().with_topics(vec![topic]);
     let response = target
-        .persist(async |it| it.call(None, |_| request.clone()).await)
+        .with_retries(async |it| it.call(None, |_| request.clone()).await)
         .await?;
     let mut results = response.topics.iter();
     results.try_for_each(|it| check_change(it.error_code, it.error_message.as_ref(), name))
 }
 
-async fn grow(target: &mut Remote, name: &str, partitions: i32) -> Result<(), Failure> {
+async fn add_partitions(target: &mut Remote, name: &str, partitions: i32) -> Result<(), Failure> {
     let topic = CreatePartitionsTopic::default()
-        .with_name(TopicName(text(name)))
+        .with_name(TopicName(str_bytes(name)))
         .with_count(partitions)
         .with_assignments(None);
     let request = CreatePartitionsRequest::default().with_topics(vec![topic]);
     let response = target
-        .persist(async |it| it.call(None, |_| request.clone()).await)
+        .with_retries(async |it| it.call(None, |_| request.clone()).await)
         .await?;
     let mut results = response.results.iter();
     results.try_for_each(|it| check_change(it.error_code, it.error_message.as_ref(), name))
@@ -269,18 +280,18 @@ pub(super) async fn set_configs(
 ) -> Result<(), Failure> {
     let configs = configs.iter().map(|(key, value)| {
         AlterableConfig::default()
-            .with_name(text(key))
-            .with_value(Some(text(value)))
+            .with_name(str_bytes(key))
+            .with_value(Some(str_bytes(value)))
     });
     let resource = AlterConfigsResource::default()
-        .with_resource_type(OF_TOPIC)
-        .with_resource_name(text(name))
+        .with_resource_type(TOPIC_RESOURCE)
+        .with_resource_name(str_bytes(name))
         .with_configs(configs.collect());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let response = target
-        .persist(async |it| it.call(None, |_| request.clone()).await)
+        .with_retries(async |it| it.call(None, |_| request.clone()).await)
         .await?;
     let what = || format!("topic {name} on the target");
     let mut results = response.responses.iter();
-    results.try_for_each(|it| check_said(it.error_code, it.error_message.as_ref(), what))
+    results.try_for_each(|it| check_with_message(it.error_code, it.error_message.as_ref(), what))
 }

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use super::partition::{Outcome, Pair};
-use super::{Match, Sides, Verify};
+use super::partition::{Outcome, PartitionPair};
+use super::{Clusters, Match, Verify};
 use crate::client::cursor::Cursor;
 use crate::client::remote::{Remote, all};
-use crate::client::topics::Place;
+use crate::client::topics::PartitionId;
 use crate::commands::group::plan;
-use crate::commands::migration::counted;
+use crate::commands::migration::pluralize;
 use crate::commands::migration::report::{Level, Report};
-use crate::output::{Failure, complain};
+use crate::output::{Failure, print_diagnostic};
 
 /// Committed offsets by group, keyed by LEFT's topic names.
-type Offsets = BTreeMap<String, Result<BTreeMap<Place, i64>, Failure>>;
+type Offsets = BTreeMap<String, Result<BTreeMap<PartitionId, i64>, Failure>>;
 
-pub(super) struct Resumption {
+pub(super) struct GroupComparison {
     /// LEFT's offsets at the start. RIGHT must reach them.
     left: Offsets,
     right: Offsets,
@@ -49,18 +49,23 @@ async fn read(
     Ok(groups.collect())
 }
 
-fn find(offsets: &Offsets, group: &str, place: &Place) -> Option<i64> {
-    offsets.get(group)?.as_ref().ok()?.get(place).copied()
+fn find(offsets: &Offsets, group: &str, topic_partition: &PartitionId) -> Option<i64> {
+    offsets
+        .get(group)?
+        .as_ref()
+        .ok()?
+        .get(topic_partition)
+        .copied()
 }
 
-impl Resumption {
+impl GroupComparison {
     pub(super) async fn read(
         verify: &Verify,
-        sides: &mut Sides,
+        sides: &mut Clusters,
         topics: &[String],
     ) -> Result<Self, Failure> {
         Ok(Self {
-            right: read(verify, &mut sides.right, topics, &verify.on_right("")).await?,
+            right: read(verify, &mut sides.right, topics, &verify.right_topic("")).await?,
             left: read(verify, &mut sides.left, topics, "").await?,
             has_right_moved: false,
         })
@@ -69,45 +74,46 @@ impl Resumption {
     pub(super) async fn refresh(
         &mut self,
         verify: &Verify,
-        sides: &mut Sides,
+        sides: &mut Clusters,
         topics: &[String],
     ) -> Result<(), Failure> {
-        let right = read(verify, &mut sides.right, topics, &verify.on_right("")).await?;
+        let right = read(verify, &mut sides.right, topics, &verify.right_topic("")).await?;
         self.has_right_moved |= right != self.right;
         self.right = right;
         Ok(())
     }
 
     /// Group, partition and offset of every commit on LEFT.
-    fn commits(&self) -> impl Iterator<Item = (&str, &Place, i64)> {
+    fn commits(&self) -> impl Iterator<Item = (&str, &PartitionId, i64)> {
         self.left.iter().flat_map(|(group, offsets)| {
             offsets
                 .iter()
                 .flatten()
-                .map(move |(place, offset)| (group.as_str(), place, *offset))
+                .map(move |(topic_partition, offset)| (group.as_str(), topic_partition, *offset))
         })
     }
 
     /// Registers LEFT's committed offsets with the sorted `pairs`, for translation to RIGHT.
-    pub(super) fn watch(&self, pairs: &mut [Pair]) {
-        for (_, place, offset) in self.commits() {
-            if let Ok(at) = pairs.binary_search_by(|pair| pair.left.cmp(place)) {
-                pairs[at].watched.insert(offset, None);
+    pub(super) fn watch(&self, pairs: &mut [PartitionPair]) {
+        for (_, topic_partition, offset) in self.commits() {
+            if let Ok(at) = pairs.binary_search_by(|pair| pair.left.cmp(topic_partition)) {
+                pairs[at].translated_offsets.insert(offset, None);
             }
         }
     }
 
-    pub(super) fn have_settled(&self) -> bool {
-        self.commits()
-            .all(|(group, place, offset)| find(&self.right, group, place) >= Some(offset))
+    pub(super) fn have_caught_up(&self) -> bool {
+        self.commits().all(|(group, topic_partition, offset)| {
+            find(&self.right, group, topic_partition) >= Some(offset)
+        })
     }
 
     /// Reports on each group. Returns a reset plan with the equivalent offsets on RIGHT.
     pub(super) async fn compare(
         &self,
         verify: &Verify,
-        sides: &mut Sides,
-        (topics, pairs): (&[String], &[Pair]),
+        sides: &mut Clusters,
+        (topics, pairs): (&[String], &[PartitionPair]),
         report: &mut Report,
     ) -> Result<String, Failure> {
         let latest = read(verify, &mut sides.left, topics, "").await?;
@@ -122,42 +128,43 @@ impl Resumption {
                 (Ok(offsets), _) => offsets,
             };
             let (mut equal, mut proven) = (0, 0);
-            for (place, &offset) in offsets {
+            for (topic_partition, &offset) in offsets {
                 // A partition that is missing on one side is reported separately.
                 let Ok(pair) = pairs
-                    .binary_search_by(|it| it.left.cmp(place))
+                    .binary_search_by(|it| it.left.cmp(topic_partition))
                     .map(|at| &pairs[at])
                 else {
                     continue;
                 };
                 let commit = Commit {
                     offset,
-                    latest: find(&latest, group, place).unwrap_or(offset),
+                    latest: find(&latest, group, topic_partition).unwrap_or(offset),
                     expected: match verify.pairing {
                         Match::Offset => Some(offset),
-                        Match::Content => pair.watched.get(&offset).copied().flatten(),
+                        Match::Content => pair.translated_offsets.get(&offset).copied().flatten(),
                     },
-                    found: find(&self.right, group, place),
+                    found: find(&self.right, group, topic_partition),
                 };
-                let line = |offset| plan::line(Some(group), &pair.right.0, place.1, offset);
+                let line =
+                    |offset| plan::line(Some(group), &pair.right.0, topic_partition.1, offset);
                 reset.extend(commit.expected.map(line));
-                let judged = self
-                    .judge(verify.pairing, &mut sides.right, pair, commit)
+                let problem = self
+                    .check_commit(verify.pairing, &mut sides.right, pair, commit)
                     .await;
-                let judged = judged.unwrap_or_else(|why| Some((Level::Unknown, why.to_string())));
-                if let Some((level, why)) = judged {
+                let problem = problem.unwrap_or_else(|why| Some((Level::Unknown, why.to_string())));
+                if let Some((level, why)) = problem {
                     report.add(
                         level,
                         subject,
                         "offsets",
-                        format!("{}-{}: {why}", place.0, place.1),
+                        format!("{}-{}: {why}", topic_partition.0, topic_partition.1),
                     );
                 } else {
                     equal += 1;
                     proven += usize::from(matches!(pair.outcome, Outcome::Equal(_)));
                 }
             }
-            let partitions = counted(offsets.len(), "partition");
+            let partitions = pluralize(offsets.len(), "partition");
             if proven == offsets.len() {
                 let detail = format!("resumes at the same record in {partitions}");
                 report.add(Level::Pass, subject, "offsets", detail);
@@ -167,10 +174,12 @@ impl Resumption {
             }
         }
         self.add_extra(&latest, report);
-        let is_whole =
+        let is_complete =
             reset.len() == self.commits().count() && self.left.values().all(Result::is_ok);
-        if verify.offsets_out.is_some() && !is_whole {
-            complain(&"warning: --offsets-out lacks offsets that could not be read or located");
+        if verify.offsets_out.is_some() && !is_complete {
+            print_diagnostic(
+                &"warning: --offsets-out lacks offsets that could not be read or located",
+            );
         }
         Ok(reset.concat())
     }
@@ -178,21 +187,26 @@ impl Resumption {
     /// Notes the offsets that only RIGHT has, such as those that were deleted on LEFT.
     fn add_extra(&self, left: &Offsets, report: &mut Report) {
         for (group, offsets) in &self.right {
-            let places = offsets.iter().flat_map(BTreeMap::keys);
-            let extra = places.filter(|it| find(left, group, it).is_none()).count();
+            let topic_partitions = offsets.iter().flat_map(BTreeMap::keys);
+            let extra = topic_partitions
+                .filter(|it| find(left, group, it).is_none())
+                .count();
             if extra > 0 && left.get(group).is_none_or(Result::is_ok) {
-                let detail = format!("only RIGHT has offsets in {}", counted(extra, "partition"));
+                let detail = format!(
+                    "only RIGHT has offsets in {}",
+                    pluralize(extra, "partition")
+                );
                 report.add(Level::Note, format!("group {group}"), "offsets", detail);
             }
         }
     }
 
     /// `None` if the group resumes at the same record.
-    async fn judge(
+    async fn check_commit(
         &self,
         pairing: Match,
         right: &mut Remote,
-        pair: &Pair,
+        pair: &PartitionPair,
         commit: Commit,
     ) -> Result<Option<(Level, String)>, Failure> {
         let Commit {
@@ -250,7 +264,10 @@ impl Resumption {
             };
             (
                 level,
-                format!("{at}; the group would {verb} {}", counted(count, "record")),
+                format!(
+                    "{at}; the group would {verb} {}",
+                    pluralize(count, "record")
+                ),
             )
         } else if matches!(pair.outcome, Outcome::Equal(_)) {
             return Ok(None);

@@ -13,11 +13,11 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
 
-use self::groups::Resumption;
-use self::partition::{Outcome, Pair};
+use self::groups::GroupComparison;
+use self::partition::{Outcome, PartitionPair};
 use super::report::{Level, Report, Reporting, write_file};
 use super::select::Selection;
-use super::{TIMEOUT_MS, WORKERS, counted, duration, incomplete};
+use super::{TIMEOUT_MS, WORKERS, duration, incomplete, pluralize};
 use crate::client::Connect;
 use crate::client::remote::Remote;
 use crate::client::security::Security;
@@ -74,7 +74,7 @@ enum Match {
 }
 
 /// Connections to both clusters.
-struct Sides {
+struct Clusters {
     left: Remote,
     right: Remote,
 }
@@ -91,7 +91,7 @@ impl Verify {
         self.reporting.finish(report)
     }
 
-    fn on_right(&self, topic: &str) -> String {
+    fn right_topic(&self, topic: &str) -> String {
         format!(
             "{}{topic}",
             self.right_prefix.as_deref().unwrap_or_default()
@@ -100,50 +100,50 @@ impl Verify {
 
     async fn compare(&self) -> Result<Report, Failure> {
         let connect = |to, config: &Option<_>| Connect::to(to, config.as_ref(), self.timeout);
-        let sides = &mut Sides {
+        let clusters = &mut Clusters {
             left: Remote::open(&connect(&self.left, &self.left_config)).await?,
             right: Remote::open(&connect(&self.right, &self.right_config)).await?,
         };
         let title = format!("fencepost verify {} {}", self.left, self.right);
         let mut report = Report::new(title, ["different", "inconclusive", "note", "equal"]);
-        let topics = self.selection.required(&mut sides.left).await?;
-        if self.on_right("").is_empty() {
-            compare_identities(sides, &mut report);
+        let topics = self.selection.required_topics(&mut clusters.left).await?;
+        if self.right_topic("").is_empty() {
+            compare_identities(clusters, &mut report);
         }
         // Read the group offsets before the bounds, so that each is within the compared range.
-        let mut groups = Resumption::read(self, sides, &topics).await?;
-        let mut pairs = topics::compare(self, sides, &topics, &mut report).await?;
+        let mut groups = GroupComparison::read(self, clusters, &topics).await?;
+        let mut pairs = topics::compare(self, clusters, &topics, &mut report).await?;
         groups.watch(&mut pairs);
-        let deadline = sides.left.client.monotonic() + self.settle;
-        let mut all: Vec<&mut Pair> = pairs.iter_mut().collect();
-        partition::measure(sides, &mut all).await;
+        let deadline = clusters.left.client.monotonic() + self.settle;
+        let mut all: Vec<&mut PartitionPair> = pairs.iter_mut().collect();
+        partition::refresh_bounds(clusters, &mut all).await;
         while self.pairing == Match::Offset
-            && sides.left.client.monotonic() < deadline
-            && !(all.iter().all(|pair| pair.has_settled()) && groups.have_settled())
+            && clusters.left.client.monotonic() < deadline
+            && !(all.iter().all(|pair| pair.has_caught_up()) && groups.have_caught_up())
         {
-            sides.left.client.pause(POLL).await;
-            partition::measure(sides, &mut all).await;
-            groups.refresh(self, sides, &topics).await?;
+            clusters.left.client.sleep(POLL).await;
+            partition::refresh_bounds(clusters, &mut all).await;
+            groups.refresh(self, clusters, &topics).await?;
         }
-        self.compare_all(sides, &mut all).await;
+        self.compare_all(clusters, &mut all).await;
         // With `--match content`, lag on RIGHT is detected only now. Compare those partitions
         // again, and also those whose records retention deleted during the read.
-        all.retain(|pair| pair.may_improve(self.pairing));
+        all.retain(|pair| pair.is_worth_retrying(self.pairing));
         if !all.is_empty() {
-            let client = &sides.left.client;
+            let client = &clusters.left.client;
             client
-                .pause(deadline.saturating_sub(client.monotonic()))
+                .sleep(deadline.saturating_sub(client.monotonic()))
                 .await;
             let before: Vec<_> = all.iter().map(|pair| pair.bounds.clone()).collect();
-            partition::measure(sides, &mut all).await;
+            partition::refresh_bounds(clusters, &mut all).await;
             let mut before = before.into_iter();
             all.retain(|pair| before.next().as_ref() != Some(&pair.bounds));
-            self.compare_all(sides, &mut all).await;
+            self.compare_all(clusters, &mut all).await;
         }
         add_partitions(&pairs, &mut report);
-        groups.refresh(self, sides, &topics).await?;
+        groups.refresh(self, clusters, &topics).await?;
         let plan = groups
-            .compare(self, sides, (&topics, &pairs), &mut report)
+            .compare(self, clusters, (&topics, &pairs), &mut report)
             .await?;
         if let Some(path) = &self.offsets_out {
             write_file(path, &plan)?;
@@ -151,16 +151,16 @@ impl Verify {
         Ok(report)
     }
 
-    async fn compare_all(&self, sides: &Sides, pairs: &mut [&mut Pair]) {
+    async fn compare_all(&self, clusters: &Clusters, pairs: &mut [&mut PartitionPair]) {
         let queue = RefCell::new(pairs.iter_mut());
         let next = || queue.borrow_mut().next();
         let work = async |_| {
-            let mut sides = Sides {
-                left: sides.left.fork(),
-                right: sides.right.fork(),
+            let mut clusters = Clusters {
+                left: clusters.left.fork(),
+                right: clusters.right.fork(),
             };
             while let Some(pair) = next() {
-                Box::pin(pair.compare(self, &mut sides)).await;
+                Box::pin(pair.compare(self, &mut clusters)).await;
             }
         };
         join_all((0..WORKERS).map(work)).await;
@@ -168,8 +168,8 @@ impl Verify {
 }
 
 /// Detects a cluster that is compared with itself, which would always pass.
-fn compare_identities(sides: &Sides, report: &mut Report) {
-    let (left, right) = (&sides.left.cluster, &sides.right.cluster);
+fn compare_identities(clusters: &Clusters, report: &mut Report) {
+    let (left, right) = (&clusters.left.cluster, &clusters.right.cluster);
     let is_shared = |address: &&String| right.brokers.values().any(|it| it == *address);
     if let Some(address) = left.brokers.values().find(is_shared) {
         let why = format!("both sides advertise {address}, so a broker is compared with itself");
@@ -182,8 +182,8 @@ fn compare_identities(sides: &Sides, report: &mut Report) {
 
 /// One finding for the equal partitions of each topic, and one for each other partition. A topic is
 /// equal only if all of it is.
-fn add_partitions(pairs: &[Pair], report: &mut Report) {
-    let is_moving = pairs.iter().any(Pair::has_right_moved);
+fn add_partitions(pairs: &[PartitionPair], report: &mut Report) {
+    let is_moving = pairs.iter().any(PartitionPair::has_right_moved);
     for pairs in pairs.chunk_by(|a, b| a.left.0 == b.left.0) {
         let (mut equal, mut records) = (0, 0);
         for pair in pairs {
@@ -201,13 +201,15 @@ fn add_partitions(pairs: &[Pair], report: &mut Report) {
                     format!("{why}; RIGHT is still being written to"),
                 ),
                 Outcome::Different(why) | Outcome::Behind(why) => (Level::Fail, why.clone()),
-                Outcome::Open(why) | Outcome::Unreadable(why) => (Level::Unknown, why.clone()),
+                Outcome::OpenTransaction(why) | Outcome::Unreadable(why) => {
+                    (Level::Unknown, why.clone())
+                }
             };
             report.add(level, subject, "records", detail);
         }
         let subject = format!("topic {}", pairs[0].left.0);
-        let records = counted(records, "committed record");
-        let partitions = counted(pairs.len(), "partition");
+        let records = pluralize(records, "committed record");
+        let partitions = pluralize(pairs.len(), "partition");
         if equal == pairs.len() && !report.has_problem(&subject) {
             let detail = format!("{records} in {partitions}");
             report.add(Level::Pass, subject, "records", detail);

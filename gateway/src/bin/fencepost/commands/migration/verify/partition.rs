@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::records::{Reading, Stopped};
-use super::{Match, Sides, Verify};
+use super::records::{Comparison, Stopped};
+use super::{Clusters, Match, Verify};
 use crate::client::remote::Bounds;
-use crate::client::topics::Place;
+use crate::client::topics::PartitionId;
 use crate::output::Failure;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,34 +16,37 @@ pub(super) enum Outcome {
     /// RIGHT lacks the newest records: a difference, unless it is catching up.
     Behind(String),
     /// An open transaction hides records.
-    Open(String),
+    OpenTransaction(String),
     Unreadable(String),
 }
 
 /// A partition and its copy.
 #[derive(Debug)]
-pub(super) struct Pair {
-    pub(super) left: Place,
-    pub(super) right: Place,
+pub(super) struct PartitionPair {
+    pub(super) left: PartitionId,
+    pub(super) right: PartitionId,
     pub(super) is_compacted: bool,
-    pub(super) ignores_time: bool,
+    pub(super) ignores_timestamps: bool,
     /// The latest bounds of LEFT and RIGHT. RIGHT's are read first, so it cannot be ahead.
     pub(super) bounds: Result<[Bounds; 2], Failure>,
     /// The first bounds read. Records appended to LEFT later need not be on RIGHT.
     initial: Option<[Bounds; 2]>,
     /// Group offsets on LEFT, each with the offset of the same record on RIGHT once it is known.
-    pub(super) watched: BTreeMap<i64, Option<i64>>,
+    pub(super) translated_offsets: BTreeMap<i64, Option<i64>>,
     pub(super) outcome: Outcome,
     pub(super) note: Option<String>,
 }
 
 /// Updates the bounds of `pairs`.
-pub(super) async fn measure(sides: &mut Sides, pairs: &mut [&mut Pair]) {
-    let right = sides
+pub(super) async fn refresh_bounds(clusters: &mut Clusters, pairs: &mut [&mut PartitionPair]) {
+    let right = clusters
         .right
         .bounds(pairs.iter().map(|pair| &pair.right))
         .await;
-    let left = sides.left.bounds(pairs.iter().map(|pair| &pair.left)).await;
+    let left = clusters
+        .left
+        .bounds(pairs.iter().map(|pair| &pair.left))
+        .await;
     for pair in pairs {
         let both = (left[&pair.left].clone(), right[&pair.right].clone());
         pair.bounds = both.0.and_then(|left| Ok([left, both.1?]));
@@ -51,32 +54,32 @@ pub(super) async fn measure(sides: &mut Sides, pairs: &mut [&mut Pair]) {
     }
 }
 
-impl Pair {
-    pub(super) fn new(left: Place, right: Place) -> Self {
+impl PartitionPair {
+    pub(super) fn new(left: PartitionId, right: PartitionId) -> Self {
         let unread = "it was not read".to_owned();
         Self {
             left,
             right,
             is_compacted: false,
-            ignores_time: false,
-            bounds: Err(Failure::Refused(unread.clone())),
+            ignores_timestamps: false,
+            bounds: Err(Failure::Rejected(unread.clone())),
             initial: None,
-            watched: BTreeMap::new(),
+            translated_offsets: BTreeMap::new(),
             outcome: Outcome::Unreadable(unread),
             note: None,
         }
     }
 
     /// LEFT's first high watermark.
-    pub(super) fn goal(&self) -> i64 {
+    pub(super) fn initial_high_watermark(&self) -> i64 {
         self.initial.map_or(0, |[left, _]| left.end)
     }
 
-    pub(super) fn has_settled(&self) -> bool {
+    pub(super) fn has_caught_up(&self) -> bool {
         self.bounds
             .iter()
             .flatten()
-            .all(|bounds| bounds.stable >= self.goal())
+            .all(|bounds| bounds.stable >= self.initial_high_watermark())
     }
 
     pub(super) fn has_right_moved(&self) -> bool {
@@ -84,19 +87,19 @@ impl Pair {
     }
 
     /// Whether comparing again later may give another outcome.
-    pub(super) fn may_improve(&self, pairing: Match) -> bool {
+    pub(super) fn is_worth_retrying(&self, pairing: Match) -> bool {
         match self.outcome {
-            Outcome::Behind(_) | Outcome::Open(_) => pairing == Match::Content,
+            Outcome::Behind(_) | Outcome::OpenTransaction(_) => pairing == Match::Content,
             Outcome::Unreadable(_) => self.bounds.is_ok(),
             Outcome::Equal(_) | Outcome::Different(_) => false,
         }
     }
 
-    pub(super) async fn compare(&mut self, verify: &Verify, sides: &mut Sides) {
+    pub(super) async fn compare(&mut self, verify: &Verify, clusters: &mut Clusters) {
         let outcome = match (self.bounds.clone(), verify.pairing) {
             (Err(failure), _) => Err(failure),
-            (Ok(bounds), Match::Offset) => self.by_offset(verify, sides, bounds).await,
-            (Ok(bounds), Match::Content) => self.by_content(verify, sides, bounds).await,
+            (Ok(bounds), Match::Offset) => self.by_offset(verify, clusters, bounds).await,
+            (Ok(bounds), Match::Content) => self.by_content(verify, clusters, bounds).await,
         };
         self.outcome = outcome.unwrap_or_else(|failure| Outcome::Unreadable(failure.to_string()));
     }
@@ -104,7 +107,7 @@ impl Pair {
     async fn by_offset(
         &mut self,
         verify: &Verify,
-        sides: &mut Sides,
+        clusters: &mut Clusters,
         [left, right]: [Bounds; 2],
     ) -> Result<Outcome, Failure> {
         let starts = format!(
@@ -116,22 +119,25 @@ impl Pair {
             return Ok(Outcome::Different(starts));
         }
         self.note = (right.start != left.start).then_some(starts);
-        let end = self.goal().min(left.stable).min(right.stable);
+        let end = self
+            .initial_high_watermark()
+            .min(left.stable)
+            .min(right.stable);
         let ranges = [left.start..end, left.start.max(right.start)..end];
-        let by_bounds = verdict_of_bounds(self.goal(), left, right);
-        let mut reading = Reading {
+        let by_bounds = compare_bounds(self.initial_high_watermark(), left, right);
+        let mut comparison = Comparison {
             verify,
-            sides,
+            clusters,
             pair: self,
             ranges,
         };
-        let compared = reading.by_offset().await?;
+        let compared = comparison.by_offset().await?;
         let compared = match compared {
             // A comparison by key is valid only if both sides have the newest records.
             Ok((paired, true)) if by_bounds.is_none() => {
-                reading.ranges[0].end = left.stable;
-                reading.ranges[1].end = right.stable;
-                reading.by_key(paired).await?
+                comparison.ranges[0].end = left.stable;
+                comparison.ranges[1].end = right.stable;
+                comparison.by_key(paired).await?
             }
             compared => compared.map(|(paired, _)| paired),
         };
@@ -140,11 +146,11 @@ impl Pair {
             (Ok(records), None) => Outcome::Equal(records),
             (Ok(_), Some(Outcome::Different(why))) => {
                 let extra = left.end.max(right.start)..right.stable;
-                Outcome::Different(why + &reading.show_first([0..0, extra]).await)
+                Outcome::Different(why + &comparison.show_first([0..0, extra]).await)
             }
             (Ok(_), Some(Outcome::Behind(why))) => {
                 let missing = right.end.max(left.start)..left.stable;
-                Outcome::Behind(why + &reading.show_first([missing, 0..0]).await)
+                Outcome::Behind(why + &comparison.show_first([missing, 0..0]).await)
             }
             (Ok(_), Some(outcome)) => outcome,
         })
@@ -153,22 +159,23 @@ impl Pair {
     async fn by_content(
         &mut self,
         verify: &Verify,
-        sides: &mut Sides,
+        clusters: &mut Clusters,
         [left, right]: [Bounds; 2],
     ) -> Result<Outcome, Failure> {
-        let open = open_transaction([(left, self.goal()), (right, right.end)]);
+        let open = open_transaction([(left, self.initial_high_watermark()), (right, right.end)]);
         let is_compacted = self.is_compacted;
         let ranges = [left.start..left.stable, right.start..right.stable];
-        let mut reading = Reading {
+        let mut comparison = Comparison {
             verify,
-            sides,
+            clusters,
             pair: self,
             ranges,
         };
-        let (stopped, first) = match reading.in_order().await? {
+        let (stopped, first) = match comparison.in_order().await? {
             Ok(records) => {
                 // On a busy copy some transaction is always open, after all that was compared.
-                let hides = left.stable < self.goal() || left.end == self.goal();
+                let hides = left.stable < self.initial_high_watermark()
+                    || left.end == self.initial_high_watermark();
                 return Ok(open.filter(|_| hides).unwrap_or(Outcome::Equal(records)));
             }
             Err(difference) => difference,
@@ -177,12 +184,12 @@ impl Pair {
             return Ok(open);
         }
         if is_compacted {
-            return Ok(reading
+            return Ok(comparison
                 .by_key(0)
                 .await?
                 .map_or_else(Outcome::Behind, Outcome::Equal));
         }
-        let why = format!("{first}; {}", reading.count_differences().await?);
+        let why = format!("{first}; {}", comparison.count_differences().await?);
         Ok(match stopped {
             Stopped::EndOfRight => Outcome::Behind(why),
             Stopped::EndOfLeft | Stopped::Difference => Outcome::Different(why),
@@ -191,7 +198,7 @@ impl Pair {
 }
 
 /// The outcome that the bounds imply if all compared records are equal; `None` if they agree.
-fn verdict_of_bounds(goal: i64, left: Bounds, right: Bounds) -> Option<Outcome> {
+fn compare_bounds(goal: i64, left: Bounds, right: Bounds) -> Option<Outcome> {
     let ends = format!("LEFT ends at offset {}, RIGHT at {}", left.end, right.end);
     if right.end > left.end {
         Some(Outcome::Different(format!(
@@ -212,7 +219,7 @@ fn open_transaction(sides: [(Bounds, i64); 2]) -> Option<Outcome> {
     let mut named = sides.into_iter().zip(["LEFT", "RIGHT"]);
     let ((bounds, _), side) = named.find(|((bounds, goal), _)| bounds.stable < *goal)?;
     let offset = bounds.stable;
-    Some(Outcome::Open(format!(
+    Some(Outcome::OpenTransaction(format!(
         "a transaction is open on {side} from offset {offset}; verify again after it ends"
     )))
 }

@@ -5,12 +5,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::partition::Pair;
+use super::partition::PartitionPair;
 use super::table::Table;
-use super::{Match, Sides, Verify};
+use super::{Clusters, Match, Verify};
 use crate::client::cursor::{Cursor, Entry, hash};
 use crate::client::remote::all;
-use crate::commands::migration::{WORKERS, counted};
+use crate::commands::migration::{WORKERS, pluralize};
 use crate::output::Failure;
 
 /// Bytes of a key or value that a report shows.
@@ -27,10 +27,10 @@ pub(super) enum Stopped {
     EndOfRight,
 }
 
-pub(super) struct Reading<'a> {
+pub(super) struct Comparison<'a> {
     pub(super) verify: &'a Verify,
-    pub(super) sides: &'a mut Sides,
-    pub(super) pair: &'a mut Pair,
+    pub(super) clusters: &'a mut Clusters,
+    pub(super) pair: &'a mut PartitionPair,
     /// The offset ranges to read on LEFT and on RIGHT.
     pub(super) ranges: [Range<i64>; 2],
 }
@@ -38,7 +38,7 @@ pub(super) struct Reading<'a> {
 /// How two records are compared and shown.
 #[derive(Debug, Clone, Copy)]
 struct Rules {
-    ignores_time: bool,
+    ignores_timestamps: bool,
     shows_records: bool,
 }
 
@@ -52,7 +52,7 @@ struct Latest {
 impl Rules {
     fn hash(self, entry: &Entry) -> u128 {
         let time = entry.timestamp.to_le_bytes();
-        let time = (!self.ignores_time).then_some(&time[..]);
+        let time = (!self.ignores_timestamps).then_some(&time[..]);
         hash([
             entry.key.as_deref(),
             entry.value.as_deref(),
@@ -75,7 +75,7 @@ impl Rules {
             "the value differs".to_owned()
         } else if left.headers != right.headers {
             "the headers differ".to_owned()
-        } else if left.timestamp != right.timestamp && !self.ignores_time {
+        } else if left.timestamp != right.timestamp && !self.ignores_timestamps {
             format!(
                 "the timestamp is {} on LEFT and {} on RIGHT",
                 left.timestamp, right.timestamp
@@ -134,10 +134,10 @@ impl Rules {
     }
 }
 
-impl Reading<'_> {
+impl Comparison<'_> {
     fn rules(&self) -> Rules {
         Rules {
-            ignores_time: self.pair.ignores_time,
+            ignores_timestamps: self.pair.ignores_timestamps,
             shows_records: self.verify.show_records,
         }
     }
@@ -145,8 +145,13 @@ impl Reading<'_> {
     fn cursors(&mut self) -> [Cursor<'_>; 2] {
         let ([left, right], pair) = (self.ranges.clone(), &*self.pair);
         [
-            Cursor::new(&mut self.sides.left, &pair.left, left, pair.is_compacted),
-            Cursor::new(&mut self.sides.right, &pair.right, right, pair.is_compacted),
+            Cursor::new(&mut self.clusters.left, &pair.left, left, pair.is_compacted),
+            Cursor::new(
+                &mut self.clusters.right,
+                &pair.right,
+                right,
+                pair.is_compacted,
+            ),
         ]
     }
 
@@ -206,8 +211,13 @@ impl Reading<'_> {
     /// Pairs committed records by their order, and translates LEFT's group offsets to RIGHT.
     pub(super) async fn in_order(&mut self) -> Compared<(Stopped, String)> {
         self.align().await?;
-        let (rules, goal, right_end) = (self.rules(), self.pair.goal(), self.ranges[1].end);
-        let mut watched: Vec<i64> = self.pair.watched.keys().rev().copied().collect();
+        let (rules, high_watermark, right_end) = (
+            self.rules(),
+            self.pair.initial_high_watermark(),
+            self.ranges[1].end,
+        );
+        let mut untranslated: Vec<i64> =
+            self.pair.translated_offsets.keys().rev().copied().collect();
         let (mut found, mut records) = (Vec::new(), 0);
         let [mut left, mut right] = self.cursors();
         let outcome = loop {
@@ -217,7 +227,7 @@ impl Reading<'_> {
                     let at = format!("offset {} of LEFT, {} of RIGHT", one.offset, two.offset);
                     (Stopped::Difference, format!("{at}: {what}"))
                 }),
-                (Some(one), None) if one.offset < goal => {
+                (Some(one), None) if one.offset < high_watermark => {
                     Some((Stopped::EndOfRight, rules.missing(one)))
                 }
                 (None, Some(two)) => Some((Stopped::EndOfLeft, rules.extra(two))),
@@ -227,7 +237,7 @@ impl Reading<'_> {
                 break Err(difference);
             }
             let reached = |offset: &mut i64| one.as_ref().is_none_or(|one| *offset <= one.offset);
-            while let Some(offset) = watched.pop_if(reached) {
+            while let Some(offset) = untranslated.pop_if(reached) {
                 found.push((
                     offset,
                     Some(two.as_ref().map_or(right_end, |two| two.offset)),
@@ -238,7 +248,7 @@ impl Reading<'_> {
             }
             records += 1;
         };
-        self.pair.watched.extend(found);
+        self.pair.translated_offsets.extend(found);
         Ok(outcome)
     }
 
@@ -264,7 +274,7 @@ impl Reading<'_> {
         self.ranges[1].start = start;
         let note = format!(
             "RIGHT has {} before LEFT's first",
-            counted(skipped, "record")
+            pluralize(skipped, "record")
         );
         self.pair.note = (skipped > 0).then_some(note);
         Ok(())
@@ -272,13 +282,13 @@ impl Reading<'_> {
 
     /// Counts the committed records that are missing, extra or duplicated on RIGHT.
     pub(super) async fn count_differences(&mut self) -> Result<String, Failure> {
-        let (rules, goal) = (self.rules(), self.pair.goal());
+        let (rules, high_watermark) = (self.rules(), self.pair.initial_high_watermark());
         let mut table = self.table::<[u64; 3]>();
         let (mut missing, mut extra, mut duplicated) = (0, 0, 0);
         loop {
             for (side, mut cursor) in self.cursors().into_iter().enumerate() {
                 while let Some(entry) = cursor.next_committed().await? {
-                    let column = if side == 0 && entry.offset >= goal {
+                    let column = if side == 0 && entry.offset >= high_watermark {
                         2
                     } else {
                         side
@@ -288,14 +298,14 @@ impl Reading<'_> {
                     }
                 }
             }
-            for [left, right, late] in table.take() {
+            for [left, right, newer] in table.take() {
                 missing += left.saturating_sub(right);
-                let surplus = if left + late == 0 {
+                let surplus = if left + newer == 0 {
                     &mut extra
                 } else {
                     &mut duplicated
                 };
-                *surplus += right.saturating_sub(left + late);
+                *surplus += right.saturating_sub(left + newer);
             }
             if !table.advance() {
                 return Ok(match missing + extra + duplicated {
@@ -336,7 +346,7 @@ impl Reading<'_> {
             }
         }
         if rewritten > 0 {
-            let keys = counted(rewritten, "key");
+            let keys = pluralize(rewritten, "key");
             self.pair.note = Some(format!(
                 "{keys} changed during the check and were not compared"
             ));
@@ -354,7 +364,7 @@ impl Reading<'_> {
         };
         let [one, two] =
             offsets.map(|it| it.map_or("absent".to_owned(), |it| format!("at offset {it}")));
-        let keys = counted(differing, "key");
+        let keys = pluralize(differing, "key");
         let ranges = offsets.map(|it| it.map_or(0..0, |at| at..at.saturating_add(1)));
         let shown = self.show_first(ranges).await;
         Ok(Err(format!(
@@ -364,13 +374,13 @@ impl Reading<'_> {
     }
 
     async fn read_keys(&mut self, table: &mut Table<Latest>) -> Result<(), Failure> {
-        let (rules, goal) = (self.rules(), self.pair.goal());
+        let (rules, high_watermark) = (self.rules(), self.pair.initial_high_watermark());
         let mut put = |side: usize, entry: Entry| {
             let record = rules.hash(&entry);
             let key = entry.key.as_deref().map_or(record, |key| hash([Some(key)]));
             if let Some(latest) = table.entry(key) {
                 latest.records[side] = entry.value.is_some().then_some((entry.offset, record));
-                latest.is_rewritten |= side == 0 && entry.offset >= goal;
+                latest.is_rewritten |= side == 0 && entry.offset >= high_watermark;
             }
         };
         for (side, mut cursor) in self.cursors().into_iter().enumerate() {
@@ -379,9 +389,10 @@ impl Reading<'_> {
             }
         }
         // A newer record may have let compaction remove an older one before it was read.
-        let (place, left) = (&self.pair.left, &mut self.sides.left);
-        let newer = self.ranges[0].end..all(left.bounds([place]).await)?[place].stable;
-        let mut cursor = Cursor::new(left, place, newer, true);
+        let (topic_partition, left) = (&self.pair.left, &mut self.clusters.left);
+        let newer =
+            self.ranges[0].end..all(left.bounds([topic_partition]).await)?[topic_partition].stable;
+        let mut cursor = Cursor::new(left, topic_partition, newer, true);
         while let Some(entry) = cursor.next_committed().await? {
             put(0, entry);
         }

@@ -55,7 +55,7 @@ mod tests {
     use crate::client::cursor::hash;
 
     #[test]
-    fn a_small_table_counts_every_key_once_over_its_passes() {
+    fn small_table_counts_each_key_in_exactly_one_pass() {
         let (mut table, mut counts, mut passes) = (Table::<u64>::new(4_096), Vec::new(), 1);
         loop {
             for number in 0..3_000_u32 {

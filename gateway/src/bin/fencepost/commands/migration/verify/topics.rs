@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use gateway::import;
 use kafka_protocol::error::ResponseError;
 
-use super::partition::Pair;
-use super::{Match, Sides, Verify};
-use crate::client::configs::{self, Described, Source};
+use super::partition::PartitionPair;
+use super::{Clusters, Match, Verify};
+use crate::client::configs::{self, ConfigMap, Source};
 use crate::commands::migration::portable;
 use crate::commands::migration::report::{Level, Report};
 use crate::output::{Failure, check};
@@ -17,30 +17,33 @@ const ESSENTIAL: [&str; 4] = [
     "cleanup.policy",
     "retention.ms",
     "retention.bytes",
-    TIME_TYPE,
+    TIMESTAMP_TYPE,
 ];
-const TIME_TYPE: &str = "message.timestamp.type";
+const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 
 /// Reports on each topic, and returns the partitions that both sides have.
 pub(super) async fn compare(
     verify: &Verify,
-    sides: &mut Sides,
+    clusters: &mut Clusters,
     topics: &[String],
     report: &mut Report,
-) -> Result<Vec<Pair>, Failure> {
-    let renamed: Vec<String> = topics.iter().map(|topic| verify.on_right(topic)).collect();
-    let left = sides
+) -> Result<Vec<PartitionPair>, Failure> {
+    let renamed: Vec<String> = topics
+        .iter()
+        .map(|topic| verify.right_topic(topic))
+        .collect();
+    let left = clusters
         .left
-        .persist(async |it| configs::of_each(it, topics).await)
+        .with_retries(async |it| configs::by_topic(it, topics).await)
         .await?;
-    let right = sides
+    let right = clusters
         .right
-        .persist(async |it| configs::of_each(it, &renamed).await)
+        .with_retries(async |it| configs::by_topic(it, &renamed).await)
         .await?;
     let mut pairs = Vec::new();
     for (topic, copy) in topics.iter().zip(&renamed) {
         let subject = &format!("topic {topic}");
-        let Some(there) = sides.right.cluster.topics.get(copy) else {
+        let Some(right_topic) = clusters.right.cluster.topics.get(copy) else {
             // Metadata hides a topic from a client that may not describe it.
             match &right[copy] {
                 Err(why) if why.is(ResponseError::TopicAuthorizationFailed) => {
@@ -55,20 +58,21 @@ pub(super) async fn compare(
             }
             continue;
         };
-        let here = sides
+        let left_code = clusters
             .left
             .cluster
             .topics
             .get(topic)
             .map_or(0, |named| named.code);
-        let known = check(here, || "LEFT".to_owned()).and(check(there.code, || "RIGHT".to_owned()));
+        let known = check(left_code, || "LEFT".to_owned())
+            .and(check(right_topic.code, || "RIGHT".to_owned()));
         if let Err(why) = known {
             report.add(Level::Unknown, subject, "exists", why.to_string());
             continue;
         }
         let counts = (
-            sides.left.cluster.of(topic).count(),
-            sides.right.cluster.of(copy).count(),
+            clusters.left.cluster.partitions_of(topic).count(),
+            clusters.right.cluster.partitions_of(copy).count(),
         );
         if counts.0 != counts.1 {
             let detail = format!("LEFT has {} partitions, RIGHT has {}", counts.0, counts.1);
@@ -81,19 +85,20 @@ pub(super) async fn compare(
                 report.add(Level::Unknown, subject, "configs", why.to_string());
             }
         }
-        let either = |is: fn(&Described) -> bool| both.into_iter().flatten().any(is);
-        let appends_time = either(|it| configs::value(it, TIME_TYPE) == Some("LogAppendTime"));
-        for (place, _) in sides.left.cluster.of(topic).take(counts.1) {
-            let mut pair = Pair::new(place.clone(), (copy.clone(), place.1));
+        let either = |is: fn(&ConfigMap) -> bool| both.into_iter().flatten().any(is);
+        let appends_time = either(|it| configs::value(it, TIMESTAMP_TYPE) == Some("LogAppendTime"));
+        for (topic_partition, _) in clusters.left.cluster.partitions_of(topic).take(counts.1) {
+            let mut pair =
+                PartitionPair::new(topic_partition.clone(), (copy.clone(), topic_partition.1));
             pair.is_compacted = either(configs::is_compacted);
-            pair.ignores_time = appends_time && verify.pairing == Match::Content;
+            pair.ignores_timestamps = appends_time && verify.pairing == Match::Content;
             pairs.push(pair);
         }
     }
     Ok(pairs)
 }
 
-fn compare_configs(both: [&Described; 2], subject: &str, report: &mut Report) {
+fn compare_configs(both: [&ConfigMap; 2], subject: &str, report: &mut Report) {
     let set = both
         .into_iter()
         .flatten()

@@ -1,0 +1,165 @@
+//! One request for a page: its parameters, and its calls to the API.
+
+use std::collections::BTreeMap;
+
+use axum::RequestPartsExt as _;
+use axum::body::{Body, to_bytes};
+use axum::extract::{FromRequestParts, Path, Request};
+use axum::http::Method;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tower::ServiceExt as _;
+
+use super::Console;
+use crate::audit;
+use crate::explain::encode_segment;
+use crate::forward::OnBehalfOf;
+
+/// An error response of the API.
+#[derive(Debug, Deserialize)]
+pub(super) struct PageError {
+    pub(super) status: u16,
+    pub(super) title: String,
+    pub(super) detail: String,
+}
+
+impl PageError {
+    pub(super) fn new(status: u16, title: &str, detail: &(impl ToString + ?Sized)) -> Self {
+        Self {
+            status,
+            title: title.to_owned(),
+            detail: detail.to_string(),
+        }
+    }
+}
+
+/// Converts a 404 response to `None`.
+pub(super) fn optional<T>(response: Result<T, PageError>) -> Result<Option<T>, PageError> {
+    match response {
+        Err(error) if error.status == 404 => Ok(None),
+        response => response.map(Some),
+    }
+}
+
+pub(super) struct PageRequest {
+    console: Console,
+    pub(super) who: Option<String>,
+    is_get: bool,
+    path: String,
+    segments: BTreeMap<String, String>,
+    /// Without the empty fields that forms send.
+    query: Vec<(String, String)>,
+}
+
+impl FromRequestParts<Console> for PageRequest {
+    type Rejection = std::convert::Infallible;
+
+    async fn from_request_parts(
+        parts: &mut Parts,
+        console: &Console,
+    ) -> Result<Self, Self::Rejection> {
+        let query = serde_urlencoded::from_str(parts.uri.query().unwrap_or_default());
+        let mut query: Vec<(String, String)> = query.unwrap_or_default();
+        query.retain(|(_, value)| !value.is_empty());
+        let segments = parts.extract::<Path<_>>().await;
+        Ok(Self {
+            console: console.clone(),
+            who: audit::caller(parts),
+            is_get: parts.method == Method::GET,
+            path: parts.uri.path().to_owned(),
+            segments: segments.map(|Path(it)| it).unwrap_or_default(),
+            query,
+        })
+    }
+}
+
+/// A path with a query, if there are parameters.
+pub(super) fn url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let pair = |(name, value)| format!("{}={}", encode_segment(name), encode_segment(value));
+    let pairs: Vec<_> = query.into_iter().map(pair).collect();
+    let separator = if pairs.is_empty() { "" } else { "?" };
+    format!("{path}{separator}{}", pairs.join("&"))
+}
+
+impl PageRequest {
+    pub(super) fn has_token(&self) -> bool {
+        self.console.app.tokens.is_some()
+    }
+
+    pub(super) fn is_get(&self) -> bool {
+        self.is_get
+    }
+
+    pub(super) fn query(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.query.iter().map(|(name, value)| (&**name, &**value))
+    }
+
+    pub(super) fn param(&self, name: &str) -> Option<&str> {
+        self.query().find(|it| it.0 == name).map(|it| it.1)
+    }
+
+    /// A path parameter. A query parameter of the same name takes precedence, because browsers
+    /// remove the segments `.` and `..` even if they are percent-encoded.
+    pub(super) fn path_param(&self, path_param: &str) -> &str {
+        let segment = self.segments.get(path_param).map(String::as_str);
+        self.param(path_param).or(segment).unwrap_or_default()
+    }
+
+    /// Appends this page's query parameters in `names` to an API path.
+    pub(super) fn url_with_params(&self, path: &str, names: &[&str]) -> String {
+        url(path, self.query().filter(|it| names.contains(&it.0)))
+    }
+
+    /// This page's URL with one parameter set or, if `value` is empty, removed. Resets pagination.
+    pub(super) fn with_param(&self, name: &str, value: &str) -> String {
+        self.replace_param("page_token", name, value)
+    }
+
+    /// Like [`Self::with_param`], but also removes the parameter `other`.
+    pub(super) fn replace_param(&self, other: &str, name: &str, value: &str) -> String {
+        let others = self
+            .query()
+            .filter(|it| ![name, other, "page_token"].contains(&it.0));
+        let set = (!value.is_empty()).then_some((name, value));
+        url(&self.path, others.chain(set))
+    }
+
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, PageError> {
+        self.call(Method::GET, path, Body::empty()).await
+    }
+
+    pub(super) async fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: Value,
+    ) -> Result<T, PageError> {
+        self.call(Method::POST, path, body.to_string().into()).await
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Body,
+    ) -> Result<T, PageError> {
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("/api/v1/{path}"));
+        let request = request.header(CONTENT_TYPE, "application/json");
+        let request = request.extension(OnBehalfOf(self.who.clone())).body(body);
+        let request = request.map_err(|error| PageError::new(400, "Bad request", &error))?;
+        let Ok(response) = self.console.api.clone().oneshot(request).await;
+        let status = response.status();
+        let internal = |error: &dyn std::error::Error| PageError::new(500, "Internal error", error);
+        let body = to_bytes(response.into_body(), usize::MAX).await;
+        let body = body.map_err(|error| internal(&error))?;
+        if status.is_success() {
+            return serde_json::from_slice(&body).map_err(|error| internal(&error));
+        }
+        let unknown = |_| PageError::new(status.as_u16(), "Not found", "the name is not valid");
+        Err(serde_json::from_slice(&body).unwrap_or_else(unknown))
+    }
+}

@@ -1,0 +1,36 @@
+//! Unloads the groups of slots that another process has taken over.
+
+use super::slots::Phase;
+use super::{GroupCell, GroupError, Groups, Route};
+
+impl Groups {
+    /// Gives up a slot. Its groups are no longer served or listed, and their pending requests fail
+    /// with `NOT_COORDINATOR (16)` (INV-G1).
+    pub(super) fn unload_slot(&self, slot: u32) {
+        // Do this first, so that no request creates a cell after the scan below.
+        self.shared.slots.set(slot, Phase::Lost);
+        for cell in self.cells() {
+            let kept = matches!(self.route(cell.id()), Route::Here { slot: other, .. }
+                if other != slot);
+            if !kept {
+                self.unload_moved_group(&cell);
+            }
+        }
+    }
+
+    /// Unloads a group that another process owns, and fails its pending requests.
+    pub(super) fn unload_moved_group(&self, cell: &GroupCell) {
+        let mut state = cell.lock();
+        state.offsets.lost();
+        state.abandoned = true;
+        drop(state);
+        let (group, error) = (&**cell.id(), GroupError::NotCoordinator);
+        // The group may have a newer cell by now.
+        let dropped = self.drop_cell(group, error, |state| {
+            state.abandoned.then_some(()).ok_or(error)
+        });
+        if dropped.is_ok() {
+            tracing::debug!(group, "unloaded a group that another process owns");
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Checks each partition's manifest and snapshots against its log. A broker can replay the log
+//! without these files, but they show which offsets were durable.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinator::volume::format::{
+    Format, Manifest, ProducerSnapshot, TopicIdFile, TxnIndexSnapshot, decode,
+};
+use coordinator::volume::layout::{StateFile, is_reserved, partition_of, topic_dir};
+use store_adapter::ids::LogId;
+use store_adapter::offline::{Finding, OfflineLog};
+use store_adapter::volume::{VolumeError, VolumePath};
+use uuid::Uuid;
+
+use super::shard::Shard;
+use super::{OpenedStore, log_name};
+
+/// Finds corrupt files, and logs that are missing or hold less than these files record.
+pub(super) async fn findings(opened: &OpenedStore) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for log in opened.shards.iter().flat_map(Shard::logs) {
+        // On a live store, these files may be newer than the log that was read.
+        let is_comparable = !opened.live && log.damaged.is_none();
+        let place = |of: fn(String, u32) -> StateFile| of(log.name.clone(), log.id.partition);
+        let manifest = place(StateFile::Manifest);
+        match read::<Manifest>(opened, &manifest).await {
+            Ok(found) => {
+                let found = found.filter(|found| is_comparable && belongs_to(log, found.topic_id));
+                let problem = found.and_then(|found| contradiction(log, &found));
+                findings.extend(problem.map(|what| finding(&manifest, what)));
+            }
+            Err(corrupt) => findings.push(corrupt),
+        }
+        let producers = place(StateFile::ProducerState);
+        match read::<ProducerSnapshot>(opened, &producers).await {
+            Ok(found) => {
+                let found = found.filter(|found| is_comparable && belongs_to(log, found.topic_id));
+                let problem = found.and_then(|found| lost_tail(log, found.log_end_offset?));
+                findings.extend(problem.map(|what| finding(&producers, what)));
+            }
+            Err(corrupt) => findings.push(corrupt),
+        }
+        let txns = read::<TxnIndexSnapshot>(opened, &place(StateFile::TxnIndex)).await;
+        findings.extend(txns.err());
+    }
+    // A log that seems missing may be in a shard that failed to open.
+    if !opened.live && opened.failed_shards.is_empty() {
+        findings.extend(lost_logs(opened).await);
+        findings.extend(unknown_logs(opened).await);
+    }
+    findings
+}
+
+/// Finds topics on a server that the data directory lacks because it is older than the store.
+async fn unknown_logs(opened: &OpenedStore) -> Vec<Finding> {
+    let remote = opened
+        .shards
+        .iter()
+        .filter(|it| matches!(it, Shard::Remote { .. }));
+    let logs = remote.flat_map(Shard::logs);
+    let mut unknown: BTreeMap<Uuid, _> = logs.map(|log| (log.id.topic, &log.name)).collect();
+    for topic in dirs(opened, &VolumePath::root(), &mut Vec::new()).await {
+        if let Ok(Some(found)) = read::<TopicIdFile>(opened, &StateFile::TopicId(topic)).await {
+            unknown.remove(&found.topic_id);
+        }
+    }
+    let mut findings = Vec::new();
+    for (id, name) in unknown {
+        if opened
+            .volume
+            .open(&StateFile::TopicDeleted(id).path())
+            .await
+            .is_err()
+        {
+            let what = "the store has a topic that the data directory lacks; restore both from the \
+                        same backup";
+            findings.push(finding(&StateFile::TopicId(name.clone()), what.to_owned()));
+        }
+    }
+    findings
+}
+
+/// Finds partitions whose manifest shows durable records but whose log is missing.
+async fn lost_logs(opened: &OpenedStore) -> Vec<Finding> {
+    let logs = opened.shards.iter().flat_map(Shard::logs);
+    let known: BTreeSet<LogId> = logs.map(|log| log.id).collect();
+    let mut findings = Vec::new();
+    for topic in dirs(opened, &VolumePath::root(), &mut findings).await {
+        if is_reserved(&topic) {
+            continue;
+        }
+        let id = match read::<TopicIdFile>(opened, &StateFile::TopicId(topic.clone())).await {
+            Ok(Some(found)) if !found.deleted => found.topic_id,
+            Ok(_) => continue,
+            Err(corrupt) => {
+                findings.push(corrupt);
+                continue;
+            }
+        };
+        let gone = StateFile::TopicDeleted(id).path();
+        if opened.volume.open(&gone).await.is_ok() {
+            continue;
+        }
+        for partition in dirs(opened, &topic_dir(&topic), &mut findings).await {
+            let Some(partition) = partition_of(&partition) else {
+                continue;
+            };
+            let log = LogId {
+                topic: id,
+                partition,
+            };
+            let manifest = StateFile::Manifest(topic.clone(), partition);
+            let recorded = match read::<Manifest>(opened, &manifest).await {
+                Ok(Some(recorded)) if !known.contains(&log) => recorded,
+                // `findings` has already reported the corrupt manifests of existing logs.
+                _ => continue,
+            };
+            if recorded.topic_id == Some(id) && recorded.high_watermark > 0 {
+                let end = recorded.high_watermark;
+                findings.push(finding(
+                    &manifest,
+                    format!(
+                        "the log of {topic}-{partition} ({id}) is missing from the store, but this \
+                         file shows durable records up to offset {end}"
+                    ),
+                ));
+            }
+        }
+    }
+    findings
+}
+
+/// Lists the subdirectories of `dir`.
+async fn dirs(opened: &OpenedStore, dir: &VolumePath, findings: &mut Vec<Finding>) -> Vec<String> {
+    match opened.volume.list(dir).await {
+        Ok(entries) => {
+            let dirs = entries.into_iter().filter(|entry| entry.is_dir);
+            dirs.map(|entry| entry.name).collect()
+        }
+        // It is being deleted.
+        Err(VolumeError::NotFound { .. }) => Vec::new(),
+        Err(error) => {
+            findings.push(Finding {
+                path: dir.to_string(),
+                what: error.to_string(),
+            });
+            Vec::new()
+        }
+    }
+}
+
+/// Decodes a file as a broker would; `None` if it is missing or empty.
+async fn read<T: Format>(opened: &OpenedStore, place: &StateFile) -> Result<Option<T>, Finding> {
+    match opened.volume.read(&place.path(), T::LEN_MAX).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(finding(place, error.to_string())),
+        // Other writers use an empty file to mean "none".
+        Ok(bytes) if bytes.is_empty() => Ok(None),
+        Ok(bytes) => decode(&bytes)
+            .map(Some)
+            .map_err(|error| finding(place, error.to_string())),
+    }
+}
+
+fn finding(place: &StateFile, what: String) -> Finding {
+    Finding {
+        path: place.path().to_string(),
+        what,
+    }
+}
+
+/// Whether a file's topic ID matches `log`. A deleted topic of the same name may have left files.
+fn belongs_to(log: &OfflineLog, topic: Option<Uuid>) -> bool {
+    topic == Some(log.id.topic)
+}
+
+/// Describes how a log contradicts its manifest, if it does.
+fn contradiction(log: &OfflineLog, manifest: &Manifest) -> Option<String> {
+    let (start, epoch) = (log.bounds.start, log.epoch.map_or(0, |epoch| epoch.0));
+    if let Some(lost) = lost_tail(log, manifest.high_watermark) {
+        return Some(lost);
+    }
+    if manifest.log_start_offset > start {
+        let manifest = manifest.log_start_offset;
+        let log = log_name(log);
+        return Some(format!(
+            "{log} starts at offset {start}, but this file shows log start offset {manifest}: deleted \
+             records have reappeared"
+        ));
+    }
+    let older = log.epoch.is_some() && manifest.epoch > epoch;
+    let (log, manifest) = (log_name(log), manifest.epoch);
+    older.then(|| {
+        format!(
+            "{log} is at leader epoch {epoch}, but this file shows epoch {manifest}: any writes from \
+             that epoch are lost"
+        )
+    })
+}
+
+fn lost_tail(log: &OfflineLog, durable_end: i64) -> Option<String> {
+    let end = log.bounds.end;
+    (durable_end > end).then(|| {
+        format!(
+            "{} ends at offset {end}, but this file shows durable records up to offset {durable_end}: \
+             records at the end of the log are lost",
+            log_name(log)
+        )
+    })
+}

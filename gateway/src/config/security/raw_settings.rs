@@ -1,0 +1,311 @@
+//! The real values of the TLS and SASL keys, which [`crate::config::Settings`] shows masked.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::config::keys::{self, Effect, kafka};
+use crate::config::store::HIDDEN;
+use crate::config::topic_config::keys::ConfigType;
+use crate::config::{ConfigError, Origin, Setting};
+
+const LISTENER: &str = "listener.name.";
+const REAUTH: &str = "connections.max.reauth.ms";
+/// Bitnami's image translates this variable; Kafka does not know it.
+pub(super) const BITNAMI_CLIENT_AUTH: &str = "tls.client.auth";
+
+/// The keys that may have a mechanism's prefix after that of their listener.
+const PER_MECHANISM_KEYS: [&str; 2] = ["sasl.jaas.config", REAUTH];
+/// Those prefixes, dotted.
+const MECHANISMS: [&str; 5] = [
+    "plain.",
+    "scram.sha.256.",
+    "scram.sha.512.",
+    "gssapi.",
+    "oauthbearer.",
+];
+
+/// Keys that only a client uses, that belong to a mechanism that cannot be enabled, or that choose
+/// between equivalent parts of Java. They change nothing about who is admitted.
+const HARMLESS: &[&str] = &[
+    "sasl.client.",
+    "sasl.kerberos.",
+    "sasl.login.",
+    "sasl.mechanism",
+    "sasl.oauthbearer.",
+    "ssl.allow.",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.keymanager.algorithm",
+    "ssl.protocol",
+    "ssl.secure.random.implementation",
+    "ssl.trustmanager.algorithm",
+];
+
+/// Environment variables cannot tell these characters from a dot in every image.
+fn dotted(name: &str) -> String {
+    name.to_ascii_lowercase().replace(['_', '-'], ".")
+}
+
+/// The supported key that `name` is, with or without a listener's prefix.
+fn supported(name: &str) -> Option<&'static str> {
+    let is_ours =
+        |key: &&str| key.starts_with("ssl.") || key.starts_with("sasl.") || *key == REAUTH;
+    let used = keys::all().filter(|key| key.effect == Effect::Used);
+    let is_prefixed = |key: &str| name.strip_suffix(key).is_some_and(|it| it.ends_with('.'));
+    let mut ours = used.map(|key| key.name).filter(is_ours);
+    ours.find(|key| name == *key || (name.starts_with(LISTENER) && is_prefixed(key)))
+}
+
+/// The value as it may be shown.
+pub(in crate::config) fn mask_secret<'a>(name: &str, value: &'a str) -> &'a str {
+    let known = supported(name).map_or(kafka::find(name), kafka::find);
+    let is_secret = known.map_or(name.starts_with(LISTENER), |key| {
+        key.config_type == ConfigType::Password
+    });
+    if is_secret && !value.is_empty() {
+        HIDDEN
+    } else {
+        value
+    }
+}
+
+#[derive(Clone)]
+struct Entry {
+    /// The key as it was written.
+    name: String,
+    setting: Setting,
+    /// Why a placeholder in the value cannot be resolved.
+    unresolved: Option<String>,
+}
+
+impl Entry {
+    fn invalid_value(&self, allowed: String) -> ConfigError {
+        // An unknown key may hold a secret.
+        let is_known = supported(&self.name).is_some() || kafka::find(&self.name).is_some();
+        let value = if is_known {
+            mask_secret(&self.name, &self.setting.value)
+        } else {
+            HIDDEN
+        };
+        ConfigError::Value {
+            key: self.name.clone(),
+            value: value.to_owned(),
+            origin: self.setting.origin.clone(),
+            allowed,
+        }
+    }
+}
+
+/// The keys that were given, by their dotted names.
+#[derive(Clone, Default)]
+pub(in crate::config) struct RawSettings(BTreeMap<String, Entry>);
+
+impl fmt::Debug for RawSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.keys()).finish()
+    }
+}
+
+impl RawSettings {
+    pub(in crate::config) fn is_security_key(name: &str) -> bool {
+        let families = [
+            "ssl.",
+            "sasl.",
+            LISTENER,
+            "principal.builder.",
+            "delegation.token.secret.",
+        ];
+        families.iter().any(|it| name.starts_with(it))
+            || [REAUTH, "security.providers", BITNAMI_CLIENT_AUTH].contains(&name)
+    }
+
+    /// Whether `name` is a supported key with a listener's prefix.
+    pub(in crate::config) fn has_listener_prefix(name: &str) -> bool {
+        name.starts_with(LISTENER) && supported(name).is_some()
+    }
+
+    pub(in crate::config) fn set(&mut self, name: &str, value: &str, origin: Origin) {
+        let value = value.to_owned();
+        let entry = Entry {
+            name: name.to_owned(),
+            setting: Setting { value, origin },
+            unresolved: None,
+        };
+        self.0.insert(dotted(name), entry);
+    }
+
+    /// Resolves placeholders. A failure counts only if the key is used.
+    pub(in crate::config) fn resolve(&mut self, resolve: impl Fn(&str) -> Result<String, String>) {
+        for entry in self.0.values_mut() {
+            match resolve(&entry.setting.value) {
+                Ok(value) => value.trim().clone_into(&mut entry.setting.value),
+                Err(why) => entry.unresolved = Some(why),
+            }
+        }
+    }
+
+    /// The supported keys with a listener's prefix, masked.
+    pub(in crate::config) fn listener_settings(&self) -> impl Iterator<Item = (&str, Setting)> {
+        let entries = self
+            .0
+            .values()
+            .filter(|it| Self::has_listener_prefix(&it.name));
+        entries.map(|Entry { name, setting, .. }| {
+            let (value, origin) = (
+                mask_secret(name, &setting.value).to_owned(),
+                setting.origin.clone(),
+            );
+            (name.as_str(), Setting { value, origin })
+        })
+    }
+
+    /// Fails for an `ssl.client.auth` whose prefix names no listener: a typo would let clients in
+    /// without a certificate.
+    pub(super) fn reject_stray_client_auth(&self, listeners: &[&str]) -> Result<(), ConfigError> {
+        let mut strays = self.scopes(listeners).1.into_iter();
+        let stray = strays.find(|name| name.ends_with("ssl.client.auth"));
+        let why = "for a listener in listener.security.protocol.map";
+        let entry = stray.and_then(|name| self.0.get(&dotted(name)));
+        entry.map_or(Ok(()), |entry| Err(entry.invalid_value(why.to_owned())))
+    }
+
+    /// Divides the keys among listeners. Also returns the keys whose prefix names none of them.
+    pub(super) fn scopes(&self, listeners: &[&str]) -> (Vec<Scope>, Vec<&str>) {
+        let (mut scopes, mut strays) = (vec![Scope::default(); listeners.len()], Vec::new());
+        for (name, entry) in &self.0 {
+            let Some(rest) = name.strip_prefix(LISTENER) else {
+                for scope in &mut scopes {
+                    scope.global.0.insert(name.clone(), entry.clone());
+                }
+                continue;
+            };
+            let keys = listeners
+                .iter()
+                .zip(&mut scopes)
+                .filter_map(|(listener, scope)| {
+                    Some((
+                        rest.strip_prefix(&dotted(listener))?.strip_prefix('.')?,
+                        scope,
+                    ))
+                });
+            // `sasl.ssl.x` may be a key of SASL or of SASL_SSL.
+            let base = supported(name).unwrap_or_default();
+            // What remains of a longer listener name must not pass for a mechanism.
+            let fits = |prefix: &str| {
+                let is_mechanism =
+                    PER_MECHANISM_KEYS.contains(&base) && MECHANISMS.contains(&prefix);
+                base.is_empty() || prefix.is_empty() || is_mechanism
+            };
+            let keys = keys.filter(|(key, _)| key.strip_suffix(base).is_some_and(fits));
+            match keys.min_by_key(|(key, _)| key.len()) {
+                Some((key, scope)) => drop(scope.own.0.insert(key.to_owned(), entry.clone())),
+                None => strays.push(entry.name.as_str()),
+            }
+        }
+        (scopes, strays)
+    }
+}
+
+/// The keys of one listener.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Scope {
+    /// Those with its prefix, which is removed here.
+    own: RawSettings,
+    global: RawSettings,
+}
+
+impl Scope {
+    /// `key`, or the same after a mechanism's prefix if that is set.
+    pub(super) fn mechanism_key(&self, mechanism: &str, key: &str) -> String {
+        let prefixed = format!("{}.{key}", dotted(mechanism));
+        if self.has_own(&prefixed) {
+            prefixed
+        } else {
+            key.to_owned()
+        }
+    }
+
+    pub(super) fn has_own(&self, key: &str) -> bool {
+        self.own.0.contains_key(key)
+    }
+
+    /// Whether it has a value, even one that cannot be resolved.
+    pub(super) fn is_set(&self, key: &str) -> bool {
+        !matches!(self.get(key), Ok(None))
+    }
+
+    /// The supported keys of a family that have this listener's prefix and a value, as written.
+    pub(super) fn own_keys(&self, family: &str) -> impl Iterator<Item = &str> {
+        let own = self.own.0.values().filter(move |entry| {
+            let key = supported(&dotted(&entry.name)).unwrap_or_default();
+            key.starts_with(family) && !["", "none"].contains(&&*entry.setting.value)
+        });
+        own.map(|entry| entry.name.as_str())
+    }
+
+    fn entry(&self, key: &str) -> Option<&Entry> {
+        self.own.0.get(key).or_else(|| self.global.0.get(key))
+    }
+
+    /// The value, unless it is empty.
+    pub(super) fn get(&self, key: &str) -> Result<Option<&str>, ConfigError> {
+        let Some(entry) = self.entry(key) else {
+            return Ok(None);
+        };
+        match &entry.unresolved {
+            Some(why) => Err(entry.invalid_value(format!("a resolvable placeholder; {why}"))),
+            None => Ok(Some(entry.setting.value.as_str()).filter(|it| !it.is_empty())),
+        }
+    }
+
+    pub(super) fn list(&self, key: &str) -> Result<Vec<&str>, ConfigError> {
+        let items = self.get(key)?.unwrap_or_default().split(',').map(str::trim);
+        Ok(items.filter(|it| !it.is_empty()).collect())
+    }
+
+    pub(super) fn number(&self, key: &str) -> Result<Option<i64>, ConfigError> {
+        let number = self.get(key)?.map(str::parse).transpose();
+        number.map_err(|_| self.invalid_value(key, "an integer"))
+    }
+
+    /// The error for a key. `allowed` completes "must be".
+    pub(super) fn invalid_value(&self, key: &str, allowed: impl Into<String>) -> ConfigError {
+        match self.entry(key) {
+            Some(entry) => entry.invalid_value(allowed.into()),
+            None => ConfigError::Value {
+                key: key.to_owned(),
+                value: String::new(),
+                origin: Origin::Default,
+                allowed: allowed.into(),
+            },
+        }
+    }
+
+    /// Fails for a key of one of these families that would be ignored, unless it has Kafka's
+    /// default.
+    pub(super) fn reject_unsupported(&self, families: &[&str]) -> Result<(), ConfigError> {
+        let mechanisms = ["", "plain.", "scram.sha.256.", "scram.sha.512."];
+        for (name, entry) in self.own.0.iter().chain(&self.global.0) {
+            let mut keys = mechanisms.iter().filter_map(|it| name.strip_prefix(it));
+            let Some(key) = keys.find(|key| families.iter().any(|it| key.starts_with(it))) else {
+                continue;
+            };
+            let default = kafka::find(key)
+                .and_then(|it| it.default)
+                .unwrap_or_default();
+            let is_harmless = HARMLESS.iter().any(|it| key.starts_with(it));
+            if supported(key).is_none()
+                && !is_harmless
+                && !["", "none", default].contains(&&*entry.setting.value)
+            {
+                let why = match key.rsplit('.').next() {
+                    Some("auth") => "set as ssl.client.auth",
+                    Some("filename") => "given as a path, in the key that ends in .location",
+                    Some("credentials") => "given in the key that ends in .password",
+                    _ => "unset: Fencepost does not support it, and ignoring it would be unsafe",
+                };
+                return Err(entry.invalid_value(why.to_owned()));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,31 @@
+//! Finds a partition for a request that reads its offsets.
+
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::protocol::StrBytes;
+
+use crate::broker::{Broker, OwnershipChecks};
+use crate::handlers::error_code;
+use crate::partition::Partition;
+
+/// Returns the partition after confirming on the volume that this broker still leads it (INV-V2).
+pub(crate) async fn confirmed_partition(
+    broker: &Broker,
+    topic: &StrBytes,
+    index: i32,
+    confirmed: &mut OwnershipChecks,
+) -> Result<Arc<Partition>, ResponseError> {
+    let find = || {
+        let hosted = broker.find_topic(topic).map_err(error_code::no_topic)?;
+        let found = hosted
+            .partition(index)
+            .ok_or(ResponseError::UnknownTopicOrPartition)?;
+        let partition = found.map_err(|error| error_code::unavailable_partition(&error))?;
+        Ok((hosted, partition))
+    };
+    let (hosted, _) = find()?;
+    let leads = broker.confirm_leader(&hosted, index, confirmed).await;
+    leads.map_err(|error| error_code::read(&error))?;
+    find().map(|(_, partition)| partition)
+}

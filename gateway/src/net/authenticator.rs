@@ -1,0 +1,274 @@
+//! Authenticates new connections on secured listeners: the TLS handshake, then the SASL exchange.
+//!
+//! Unauthenticated connections do not use the memory budgets, and they all run on one dedicated
+//! thread, so they cannot starve authenticated clients.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use kafka_protocol::messages::ApiKey;
+use parking_lot::Mutex;
+use store_adapter::runtime::{BoxFuture, Runtime};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::either::Either;
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt as _;
+
+use super::connection::Stream;
+use crate::config::security::{ListenerSecurity, principal};
+use crate::protocol::admitted::Admitted;
+use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
+use crate::protocol::wire::segment::Segment;
+use crate::protocol::wire::{codec, header};
+use crate::security::{ANONYMOUS, Security, SessionGuard};
+use crate::stack::{RawRequest, Stack};
+
+/// Timeout for the TLS handshake and the SASL exchange together.
+const AUTH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of requests before authentication: enough for two ApiVersions, SaslHandshake and
+/// two SASL tokens.
+const FRAMES_MAX: usize = 8;
+/// Maximum number of unauthenticated connections. At the limit, a new one evicts the oldest.
+const WAITING_MAX: usize = 1024;
+/// Size of the buffer below TLS. Without it, rustls would read the socket 4 KiB at a time.
+const READ_BUFFER: usize = 32 << 10;
+/// A SaslAuthenticate v0 header, prepended to the raw tokens that follow SaslHandshake v0.
+const TOKEN_HEADER: &[u8] = b"\0\x24\0\0\0\0\0\0\xff\xff";
+
+#[derive(Debug)]
+pub(super) struct Authenticator {
+    security: Arc<Security>,
+    /// Bounded by `waiting`.
+    jobs: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
+    waiting: Mutex<BTreeMap<u64, CancellationToken>>,
+}
+
+impl Authenticator {
+    /// Starts the authentication thread, which exits when the `Authenticator` is dropped. Returns
+    /// `None` if no listener is secured.
+    pub(super) fn new(security: Arc<Security>, runtime: &dyn Runtime) -> Option<Self> {
+        security
+            .config
+            .listeners
+            .iter()
+            .find(|it| it.is_secured())?;
+        let (jobs, mut queue) = mpsc::unbounded_channel();
+        let all = stream::poll_fn(move |cx| queue.poll_recv(cx));
+        let all = all.for_each_concurrent(None, |job: BoxFuture<'static, ()>| job);
+        drop(runtime.spawn_io("entrance", Box::pin(all)));
+        Some(Self {
+            security,
+            jobs,
+            waiting: Mutex::default(),
+        })
+    }
+
+    pub(super) fn is_secured(&self, listener: usize) -> bool {
+        let listener = self.security.config.listeners.get(listener);
+        listener.is_some_and(ListenerSecurity::is_secured)
+    }
+
+    /// Authenticates a connection. Returns `None` if that fails or `stop` is cancelled first.
+    pub(super) async fn authenticate(
+        &self,
+        socket: TcpStream,
+        (connection, stack): (&Arc<ConnectionContext>, &Stack),
+        stop: CancellationToken,
+    ) -> Option<(Stream, SessionGuard)> {
+        {
+            let mut waiting = self.waiting.lock();
+            waiting.insert(connection.id, stop.clone());
+            if waiting.len() > WAITING_MAX {
+                waiting.pop_first().inspect(|(_, oldest)| oldest.cancel());
+            }
+        }
+        let handshake = Handshake {
+            security: Arc::clone(&self.security),
+            connection: Arc::clone(connection),
+            stack: stack.clone(),
+        };
+        let (timeout, (done, outcome)) =
+            (self.security.clock.sleep(AUTH_TIMEOUT), oneshot::channel());
+        drop(self.jobs.send(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = timeout => handshake.failed("other", "the client did not authenticate within 10 s"),
+                authenticated = handshake.run(socket) => drop(done.send(authenticated)),
+            }
+        })));
+        let authenticated = outcome.await.ok().flatten();
+        self.waiting.lock().remove(&connection.id);
+        authenticated
+    }
+}
+
+struct Handshake {
+    security: Arc<Security>,
+    connection: Arc<ConnectionContext>,
+    stack: Stack,
+}
+
+impl Handshake {
+    fn failed(&self, mechanism: &'static str, reason: &str) {
+        (self.security).report_failure(self.connection.peer, (mechanism, ""), reason);
+    }
+
+    /// Reports invalid data as an authentication failure. Ignores disconnects, which TCP health
+    /// checks cause.
+    fn checked<T>(&self, mechanism: &'static str, outcome: io::Result<T>) -> Option<T> {
+        let is_invalid_data = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
+        let error = outcome.as_ref().err().filter(|it| is_invalid_data(it));
+        error.inspect(|error| self.failed(mechanism, &with_advice(error)));
+        outcome.ok()
+    }
+
+    async fn run(&self, socket: TcpStream) -> Option<(Stream, SessionGuard)> {
+        let listener = (self.security.config.listeners).get(self.connection.listener)?;
+        let mut stream = match &listener.tls {
+            None => Either::Left(socket),
+            Some(tls) => {
+                let socket = BufReader::with_capacity(READ_BUFFER, socket);
+                let stream = self.checked("SSL", tls.acceptor().accept(socket).await)?;
+                Either::Right(Box::new(stream))
+            }
+        };
+        let principal = self.checked("SSL", certificate_principal(listener, &stream))?;
+        if listener.tls.is_some() {
+            self.security.metrics.authenticated("SSL", true);
+        }
+        let session = self.security.begin(self.connection.id, principal);
+        if let Some(sasl) = &listener.sasl {
+            let outcome = self.exchange(&mut stream, sasl.frame_max).await;
+            if !self.checked("other", outcome)? {
+                stream.shutdown().await.unwrap_or_default();
+                return None;
+            }
+        }
+        Some((stream, session))
+    }
+
+    /// Serves requests until the client has authenticated (true) or failed to.
+    async fn exchange(&self, stream: &mut Stream, frame_max: usize) -> io::Result<bool> {
+        let session = self.security.session(self.connection.id);
+        let session = session.ok_or(io::ErrorKind::NotFound)?;
+        let mut is_raw_token = false;
+        for _ in 0..FRAMES_MAX {
+            let frame = read_frame(stream, frame_max, is_raw_token).await?;
+            let peek = header::peek(&frame).ok_or_else(|| invalid("a request is too short"))?;
+            let request = RawRequest {
+                connection: Arc::clone(&self.connection),
+                key: peek.key,
+                version: peek.version,
+                correlation_id: peek.correlation_id,
+                frame,
+                received: self.security.clock.monotonic(),
+                admitted: Admitted::default(),
+            };
+            let Ok(ordered) = self.stack.clone().oneshot(request).await;
+            let response = match ordered.answer {
+                Staged::Now(response) => response,
+                Staged::Later(response) | Staged::Parked(response) => response.await,
+                Staged::Close(reason) if reason != CloseReason::Over => {
+                    return Err(invalid(reason));
+                }
+                _ => return Ok(false),
+            };
+            ordered
+                .timing
+                .map(|it| it.finish(self.security.clock.monotonic()))
+                .unwrap_or_default();
+            let bytes = match &response {
+                ApiResponse::SaslAuthenticate(it) if is_raw_token && it.error_code != 0 => {
+                    Vec::new()
+                }
+                ApiResponse::SaslAuthenticate(it) if is_raw_token => {
+                    let len = u32::try_from(it.auth_bytes.len()).map_err(invalid)?;
+                    [&len.to_be_bytes()[..], &it.auth_bytes].concat()
+                }
+                _ => {
+                    let reply = codec::encode(&response, ordered.version, ordered.correlation_id);
+                    let segments = reply.map_err(invalid)?.segments;
+                    let pieces = segments.iter().filter_map(Segment::bytes);
+                    pieces.flatten().copied().collect()
+                }
+            };
+            stream.write_all(&bytes).await?;
+            stream.flush().await?;
+            is_raw_token |= (peek.key, peek.version) == (ApiKey::SaslHandshake as i16, 0);
+            let session = session.lock();
+            if session.has_failed() || session.principal().is_some() {
+                return Ok(!session.has_failed());
+            }
+        }
+        Err(invalid("too many requests before authentication"))
+    }
+}
+
+fn invalid(why: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.to_string())
+}
+
+fn with_advice(error: &io::Error) -> String {
+    let text = error.to_string();
+    let advice = [
+        (
+            "InvalidContentType",
+            "; the client may not use TLS, so check its security.protocol",
+        ),
+        (
+            "UnsupportedCertVersion",
+            "; reissue the client's certificate as X.509 version 3",
+        ),
+        (
+            "UnknownIssuer",
+            "; add the CA of the client's certificate to the trust store",
+        ),
+    ];
+    let advice = advice.iter().find(|it| text.contains(it.0));
+    text + advice.map_or("", |it| it.1)
+}
+
+/// Maps the client certificate to a principal, on a TLS listener without SASL.
+fn certificate_principal(
+    listener: &ListenerSecurity,
+    stream: &Stream,
+) -> io::Result<Option<Arc<str>>> {
+    let (Some(rules), Either::Right(tls)) = (&listener.rules, stream) else {
+        return Ok(None);
+    };
+    let Some(certificate) = tls.get_ref().1.peer_certificates().and_then(<[_]>::first) else {
+        return Ok(Some(ANONYMOUS.into()));
+    };
+    let subject = principal::subject(certificate);
+    let subject = subject.ok_or_else(|| invalid("the certificate's subject is malformed"))?;
+    let unmapped = || invalid(format!("no ssl.principal.mapping.rules apply to {subject}"));
+    let name = rules.apply(&subject).ok_or_else(unmapped)?;
+    Ok(Some(format!("User:{name}").into()))
+}
+
+/// Reads one frame and nothing after it.
+async fn read_frame(stream: &mut Stream, max: usize, is_raw_token: bool) -> io::Result<Bytes> {
+    let claimed = stream.read_u32().await?;
+    let len = usize::try_from(claimed).ok().filter(|len| *len <= max);
+    let len = len.ok_or_else(|| match claimed.to_be_bytes() {
+        [0x16, 3, ..] => invalid("the client uses TLS, but this listener does not"),
+        _ => invalid(format!(
+            "{claimed} bytes exceed the limit of {max} before authentication"
+        )),
+    })?;
+    let mut frame = Vec::new();
+    if is_raw_token {
+        frame = [TOKEN_HEADER, &claimed.to_be_bytes()].concat();
+    }
+    let start = frame.len();
+    frame.resize(start + len, 0);
+    stream.read_exact(&mut frame[start..]).await?;
+    Ok(frame.into())
+}

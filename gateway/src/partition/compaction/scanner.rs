@@ -1,0 +1,140 @@
+//! Feeds batches to the scans of a compaction pass: first in one shared read of the files where the
+//! logs are interleaved, then log by log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use store_adapter::runtime::Pace;
+
+use super::{AbortedIndex, CleanerFilter, CompactionPass, Plan, Scan, last_written};
+use crate::partition::{Partition, Status, TrimError, lagging_read};
+
+/// Bytes per read.
+const READ_BYTES: usize = 1 << 20;
+
+/// The scan in progress of a log that is due for compaction.
+#[derive(Debug)]
+pub(super) struct Scanner {
+    pub(super) pass: CompactionPass,
+    pub(super) plan: Plan,
+    pub(super) scan: Scan,
+    /// The compaction filter, still without the scan's results.
+    filter: CleanerFilter,
+    /// The offset to read next.
+    next: i64,
+}
+
+impl Scanner {
+    pub(super) fn begin(partition: &Partition, pass: CompactionPass, plan: Plan) -> Self {
+        // The partition lock blocks appends, so only copy under it and sort afterwards.
+        let (visible, (aborted, producers)) = partition.with_producers(|producers| {
+            let aborted = producers.all_aborted().to_vec();
+            (aborted, last_written(producers, plan.upto))
+        });
+        let (aborted, producers) = (AbortedIndex::new(&aborted), producers.into_iter().collect());
+        let now_ms = partition.deps.env.clock.wall_ms();
+        let cleaned = partition.cleaned.lock();
+        let clean_upto = cleaned.upto.max(visible.log_start);
+        let mut scan = Scan::new(aborted.clone(), clean_upto, pass.budget, now_ms);
+        scan.transactional = cleaned.transactional;
+        Self {
+            pass,
+            plan,
+            scan,
+            filter: CleanerFilter {
+                aborted,
+                producers,
+                delete_retention_ms: pass.rules.delete_retention_ms,
+                tombstones_stay: cleaned.unreadable_upto > Some(visible.log_start),
+                ..CleanerFilter::default()
+            },
+            // The clean section is read only to find markers whose transactions have no batch left.
+            next: if cleaned.transactional {
+                visible.log_start
+            } else {
+                clean_upto
+            },
+        }
+    }
+
+    /// Approximate memory use in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.scan.bytes().saturating_add(self.filter.known_bytes())
+    }
+
+    /// Scans until the plan's end or the memory budget is reached. Returns the compaction filter,
+    /// the scan, and their memory use.
+    pub(super) async fn finish(
+        mut self,
+        partition: &Partition,
+    ) -> Result<(CleanerFilter, Scan, usize), TrimError> {
+        let (deps, log, upto) = (&partition.deps, partition.id, self.plan.upto);
+        let mut pace = Pace::of_bytes(&deps.env.clock, self.pass.bytes_per_second);
+        let mut within_budget = true;
+        while within_budget && self.next < upto {
+            if partition.state.lock().status != Status::Open {
+                return Err(TrimError::NotLeader);
+            }
+            let batches =
+                lagging_read::read(&*deps.store, log, self.next, READ_BYTES, upto).await?;
+            let Some(last) = batches.last() else { break };
+            self.next = last.last_offset.saturating_add(1);
+            within_budget = batches.iter().all(|batch| self.scan.take(batch));
+            let read = batches.into_iter().map(|batch| batch.bytes.len() as u64);
+            pace.after(read.sum()).await;
+        }
+        let (bytes, mut scan) = (self.bytes(), self.scan);
+        if scan.opaque > 0 {
+            let batches = scan.opaque;
+            tracing::warn!(%log, batches, "compaction skipped unreadable batches");
+        }
+        let filter = CleanerFilter {
+            newest: std::mem::take(&mut scan.newest),
+            needless_markers: std::mem::take(&mut scan.needless_markers),
+            now_ms: deps.env.clock.wall_ms(),
+            tombstones_stay: self.filter.tombstones_stay || scan.opaque > 0,
+            ..self.filter
+        };
+        Ok((filter, scan, bytes))
+    }
+}
+
+/// Scans the start of these logs in one shared read, within a quarter of the memory budget. Log by
+/// log, files shared by fifty logs with small batches would be read fifty times.
+pub(super) async fn read_together(all: &mut [(Arc<Partition>, Scanner)]) {
+    let Some((first, scanner)) = all.first() else {
+        return;
+    };
+    let from: Vec<_> = all.iter().map(|(one, it)| (one.id, it.next)).collect();
+    let Some(mut chunks) = first.deps.store.read_dense(&from) else {
+        return;
+    };
+    let mut pace = Pace::of_bytes(&first.deps.env.clock, scanner.pass.bytes_per_second);
+    let mut budget_left = scanner.pass.budget / 4;
+    let mut unread: BTreeMap<_, _> = all.iter_mut().map(|(one, it)| (one.id, it)).collect();
+    unread.retain(|_, scanner| scanner.next < scanner.plan.upto);
+    while !unread.is_empty()
+        && let Some(chunk) = chunks.recv().await
+    {
+        let mut read = 0;
+        for (log, batch) in chunk {
+            read += batch.bytes.len() as u64;
+            let Some(scanner) = unread.get_mut(&log) else {
+                continue;
+            };
+            if batch.base_offset < scanner.plan.upto {
+                let before = scanner.scan.bytes();
+                scanner.scan.take(&batch);
+                scanner.next = scanner.scan.end();
+                budget_left = budget_left.saturating_sub(scanner.scan.bytes() - before);
+            }
+            if budget_left == 0 {
+                return;
+            }
+            if batch.last_offset.saturating_add(1) >= scanner.plan.upto {
+                unread.remove(&log);
+            }
+        }
+        pace.after(read).await;
+    }
+}

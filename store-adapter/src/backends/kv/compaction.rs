@@ -1,0 +1,243 @@
+//! Log compaction. Filters about 1 MiB of a log's batches at a time, and replaces them with the
+//! result in one group commit.
+//!
+//! A log's entries cover its offsets without gaps, even after compaction: the entry of the next
+//! surviving batch is keyed by the first removed offset, and the batch's own bytes hold its real
+//! base offset. If no batch of the part survives after a removed one, the last removed batch stays
+//! as an empty batch without a producer. The last batch of a log is never changed.
+//!
+//! A part is read concurrently with the writer, which rejects the replacement if the log was
+//! compacted in between.
+
+use bytes::Bytes;
+
+use super::db::Db;
+use super::keys::BatchMeta;
+use super::reader::Reader;
+use super::state::Replace;
+use super::store::KvStore;
+use crate::backends::journal::queue::Command;
+use crate::backends::shards::call_writer;
+use crate::record::batch::BatchHeader;
+use crate::record::rebuild::filler;
+use crate::runtime::Pace;
+use crate::store::{Bounds, LogStore, Op, Retained, Rewrite, Rewritten, StoreError};
+
+/// Approximate size of the batches filtered in one step.
+const PART_BYTES: u64 = 1 << 20;
+
+/// The result of filtering one part of a log.
+#[derive(Debug)]
+struct FilteredPart {
+    /// The replacement to commit; `None` if nothing changed.
+    replace: Option<Replace>,
+    /// The offset after the last filtered batch, or the part's first offset if there was none.
+    next: i64,
+    bytes_before: u64,
+    bytes_after: u64,
+}
+
+/// A run of consecutive removed batches.
+struct RemovedRun {
+    base: i64,
+    bytes_before: u64,
+    last: BatchMeta,
+    bytes: Bytes,
+    count: usize,
+}
+
+impl KvStore {
+    /// See [`crate::store::LogStore::rewrite`].
+    pub(super) async fn compact(&self, rewrite: Rewrite) -> Result<Rewritten, StoreError> {
+        let log = self.log(rewrite.log)?;
+        let mut report = Rewritten {
+            upto: log.bounds.borrow().start,
+            ..Rewritten::default()
+        };
+        match self.compact_parts(&rewrite, &mut report).await {
+            Err(error) if report.bytes_before == 0 => Err(error),
+            _ => Ok(report),
+        }
+    }
+
+    async fn compact_parts(
+        &self,
+        rewrite: &Rewrite,
+        report: &mut Rewritten,
+    ) -> Result<(), StoreError> {
+        let (id, epoch) = (rewrite.log, rewrite.epoch);
+        // A no-op trim checks the leader epoch: it is rejected if the caller is fenced.
+        let trim = Op::Trim {
+            log: id,
+            epoch,
+            start: 0,
+        };
+        self.submit(vec![trim]).await?;
+        let _guard = self.compaction_lock.lock().await;
+        let mut pace = Pace::new(&self.env.clock, rewrite.bytes_per_second);
+        loop {
+            let log = self.log(id)?;
+            let Bounds { start, end } = *log.bounds.borrow();
+            let from = report.upto.max(start);
+            if from >= rewrite.upto.min(end) {
+                return Ok(());
+            }
+            let request = rewrite.clone();
+            let part = self.read_with(id, move |reader| reader.filter_from(from, &request));
+            let part = match part.await {
+                // The log was trimmed concurrently.
+                Err(StoreError::OutOfRange { .. }) => continue,
+                part => part?,
+            };
+            if part.next == from {
+                report.upto = rewrite.upto.min(end);
+                return Ok(());
+            }
+            if !rewrite.sieve.stands() {
+                return Ok(());
+            }
+            let mut io_bytes = part.bytes_before;
+            if let Some(replace) = part.replace {
+                io_bytes += part.bytes_after;
+                let command = |reply| Command::Replace(Box::new(replace), reply);
+                match call_writer(&*log.shard, command).await {
+                    Err(StoreError::OutOfRange { .. }) => continue,
+                    done => done?,
+                }
+            }
+            report.bytes_before += part.bytes_before;
+            report.bytes_after += part.bytes_after;
+            report.upto = part.next.min(rewrite.upto);
+            pace.after(io_bytes).await;
+        }
+    }
+}
+
+impl Reader {
+    /// Reads and filters one part of the log, starting with the batch that contains `from`.
+    fn filter_from(&self, from: i64, rewrite: &Rewrite) -> Result<FilteredPart, StoreError> {
+        let bounds = self.log.bounds_for(from)?;
+        self.retry_during_compaction(from, |db| self.filter_part(db, (from, bounds.end), rewrite))
+    }
+
+    fn filter_part(
+        &self,
+        db: &Db,
+        (from, end): (i64, i64),
+        rewrite: &Rewrite,
+    ) -> Result<FilteredPart, StoreError> {
+        let compaction_seq = self.log.compaction_seq();
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        self.scan(db, from, |base, meta| {
+            let stays = meta.last >= rewrite.upto || meta.last.saturating_add(1) >= end;
+            if stays || bytes >= PART_BYTES {
+                return Ok(false);
+            }
+            bytes += u64::from(meta.len);
+            found.push((base, *meta));
+            Ok(true)
+        })?;
+        let mut builder = ReplaceBuilder::default();
+        for (base, meta) in &found {
+            let stored = self.batch(db, *base, meta)?;
+            let kept = rewrite.sieve.sift(&stored);
+            builder.add(*base, meta, stored.bytes, kept);
+        }
+        builder.finish();
+        let first_batch_last = found.first().map_or(from, |(_, meta)| meta.last);
+        let changed = !builder.removed.is_empty();
+        let replace = changed.then(|| Replace {
+            log: rewrite.log,
+            epoch: rewrite.epoch,
+            birth: self.log.birth,
+            compaction_seq,
+            first_batch_last,
+            removed: builder.removed,
+            put: builder.put,
+        });
+        Ok(FilteredPart {
+            replace,
+            next: found
+                .last()
+                .map_or(from, |(_, meta)| meta.last.saturating_add(1)),
+            bytes_before: bytes,
+            bytes_after: bytes
+                .saturating_sub(builder.bytes_removed)
+                .saturating_add(builder.bytes_put),
+        })
+    }
+}
+
+/// Collects the batches to remove from a part, and their replacements.
+#[derive(Default)]
+struct ReplaceBuilder {
+    run: Option<RemovedRun>,
+    removed: Vec<(i64, u32)>,
+    put: Vec<(i64, BatchMeta, Bytes)>,
+    bytes_removed: u64,
+    bytes_put: u64,
+}
+
+impl ReplaceBuilder {
+    fn add(&mut self, base: i64, meta: &BatchMeta, bytes: Bytes, kept: Retained) {
+        let kept = match kept {
+            Retained::Nothing => {
+                let (run_base, bytes_before, count) = match &self.run {
+                    Some(run) => (run.base, run.bytes_before, run.count),
+                    None => (base, meta.bytes_before, 0),
+                };
+                self.remove(base, meta);
+                self.run = Some(RemovedRun {
+                    base: run_base,
+                    bytes_before,
+                    last: *meta,
+                    bytes,
+                    count: count + 1,
+                });
+                return;
+            }
+            Retained::Whole if self.run.is_none() => return,
+            Retained::Whole => bytes,
+            Retained::Batch(kept) => kept,
+        };
+        self.remove(base, meta);
+        let run = self.run.take();
+        let (base, before) = run.map_or((base, meta.bytes_before), |run| {
+            (run.base, run.bytes_before)
+        });
+        self.put(base, before, meta, kept);
+    }
+
+    /// Ends the part. If it ends with removed batches, keeps the last one as an empty batch.
+    fn finish(&mut self) {
+        let Some(run) = self.run.take() else {
+            return;
+        };
+        let kept = BatchHeader::read(&run.bytes).map_or_else(|_| run.bytes.clone(), |h| filler(&h));
+        if run.count == 1 && kept == run.bytes {
+            // It already is that empty batch, so leave it in place.
+            self.removed.pop();
+            self.bytes_removed -= u64::from(run.last.len);
+            return;
+        }
+        self.put(run.base, run.bytes_before, &run.last, kept);
+    }
+
+    fn remove(&mut self, base: i64, meta: &BatchMeta) {
+        self.removed.push((base, meta.len));
+        self.bytes_removed += u64::from(meta.len);
+    }
+
+    fn put(&mut self, base: i64, bytes_before: u64, meta: &BatchMeta, bytes: Bytes) {
+        let time = BatchHeader::read(&bytes).map(|header| header.max_timestamp);
+        let meta = BatchMeta {
+            max_timestamp: time.unwrap_or(meta.max_timestamp),
+            len: u32::try_from(bytes.len()).unwrap_or(u32::MAX),
+            bytes_before,
+            crc: crc32c::crc32c(&bytes),
+            ..*meta
+        };
+        self.bytes_put += u64::from(meta.len);
+        self.put.push((base, meta, bytes));
+    }
+}

@@ -1,0 +1,123 @@
+//! Log compaction. Each step filters a few parts, and replaces their rows in one group commit. The
+//! last row of a step always stays, as an empty batch if necessary, so every offset is covered.
+
+use tokio::sync::oneshot;
+
+use super::log::Log;
+use super::plan::{Command, PART_BYTES, Replace, row};
+use super::{Core, Row};
+use crate::record::batch::BatchHeader;
+use crate::record::rebuild::filler;
+use crate::runtime::Pace;
+use crate::store::{Retained, Rewrite, Rewritten, StoreError};
+
+/// Applies the compaction filter to a non-empty run of consecutive rows.
+fn filter_rows(
+    rewrite: &Rewrite,
+    number: i64,
+    from: i64,
+    rows: &[Row],
+) -> Result<Replace, StoreError> {
+    let last = rows.last().map_or(from, |it| it.piece.last);
+    let mut base = rows.first().map_or(from, |it| it.piece.base);
+    let mut replace = Replace {
+        id: rewrite.log,
+        number,
+        epoch: rewrite.epoch,
+        read: (from, last),
+        rows: Vec::new(),
+        bytes_before: rows.iter().map(|it| it.piece.bytes).sum(),
+        bytes_after: 0,
+    };
+    for old in rows {
+        let header = old.header(rewrite.log, true)?;
+        let bytes = match rewrite.sieve.sift(&old.clone().into_batch(&header)) {
+            Retained::Whole => old.bytes.clone(),
+            Retained::Batch(bytes) => bytes,
+            Retained::Nothing if old.piece.last == last => filler(&header),
+            Retained::Nothing => continue,
+        };
+        let new = row(
+            base,
+            &BatchHeader::read(&bytes).unwrap_or(header),
+            old.append_ms,
+            bytes,
+        );
+        base = new.piece.last + 1;
+        replace.bytes_after += new.piece.bytes;
+        replace.rows.push(new);
+    }
+    Ok(replace)
+}
+
+impl Core {
+    /// See [`crate::store::LogStore::rewrite`]. Compaction stops at a corrupt batch.
+    pub(super) async fn rewrite(&self, rewrite: &Rewrite) -> Result<Rewritten, StoreError> {
+        let log = self.log(rewrite.log)?;
+        if log.head().epoch != Some(rewrite.epoch) {
+            return Err(StoreError::Fenced);
+        }
+        let mut report = Rewritten::default();
+        let mut pace = Pace::new(&self.env.clock, rewrite.bytes_per_second);
+        loop {
+            report.upto = report.upto.max(log.bounds().start);
+            match self.compact_step(&log, rewrite, &mut report).await {
+                Ok(Some(bytes)) => pace.after(bytes).await,
+                // The log was trimmed concurrently; retry.
+                Err(StoreError::OutOfRange { .. }) => {}
+                Err(error) if report.bytes_before == 0 => return Err(error),
+                Ok(None) | Err(_) => return Ok(report),
+            }
+        }
+    }
+
+    /// Compacts the next few parts. Returns the bytes read and written, or `None` when done.
+    async fn compact_step(
+        &self,
+        log: &Log,
+        rewrite: &Rewrite,
+        report: &mut Rewritten,
+    ) -> Result<Option<u64>, StoreError> {
+        let (from, end) = (report.upto, log.bounds().end);
+        // The log's last batch is never changed.
+        let limit = rewrite.upto.min(end - 1) - 1;
+        let parts = log.parts(from, |bytes, next| bytes + next.bytes <= PART_BYTES);
+        let last = parts.last().map_or(limit, |it| it.last.min(limit));
+        let rows = if from <= last {
+            self.rows(log, log.span(from..=last, u64::MAX)).await?
+        } else {
+            Vec::new()
+        };
+        if rows.is_empty() {
+            log.bounds_for(from)?;
+            if last < limit {
+                return Err(StoreError::Unavailable(format!(
+                    "batches are missing at {from}"
+                )));
+            }
+            report.upto = from.max(rewrite.upto.min(end));
+            return Ok(None);
+        }
+        // The filter decompresses batches, so it must not run on an async worker.
+        let ((reply, filtered), request, number) =
+            (oneshot::channel(), rewrite.clone(), log.number);
+        let work = async move {
+            let filtered = filter_rows(&request, number, from, &rows);
+            drop(reply.send(filtered.map(|it| (it.rows != rows, it))));
+        };
+        drop(self.env.runtime.spawn_io("store-sift", Box::pin(work)));
+        let failed = |_| StoreError::Unavailable("failed to run the compaction".to_owned());
+        let (is_changed, replace) = filtered.await.map_err(failed)??;
+        if !rewrite.sieve.stands() {
+            return Ok(None);
+        }
+        let (before, after, read) = (replace.bytes_before, replace.bytes_after, replace.read);
+        if is_changed {
+            log.shard.send(Command::Replace(Box::new(replace))).await?;
+        }
+        report.upto = read.1 + 1;
+        report.bytes_before += before;
+        report.bytes_after += after;
+        Ok(Some(before + after))
+    }
+}

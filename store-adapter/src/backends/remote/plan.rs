@@ -1,0 +1,258 @@
+//! Plans a group commit. Each command is validated against the state after the earlier ones.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+use super::log::Log;
+use super::{Change, Claim, Head, MAX_APPEND, Round, Row};
+use crate::ids::{LeaderEpoch, LogId};
+use crate::record::batch::BatchHeader;
+use crate::store::registry::{Registered as _, Registry};
+use crate::store::{Bounds, Op, Piece, StoreError};
+
+/// A part grows until it has this many bytes, or spans this many offsets. A timestamp lookup scans
+/// one part, and compaction loads a whole part.
+pub(super) const PART_BYTES: u64 = 4 << 20;
+const PART_OFFSETS: i64 = 8192;
+/// The overhead charged for each command, in addition to its batches.
+const COMMAND_BYTES: usize = 256;
+/// Bytes after which a commit takes no further command; keeps it below [`LOGS_PER_ROUND`] commands.
+pub(super) const ROUND_BYTES: usize = 8 << 20;
+/// A new log's number is its commit's number times this, plus its index within that commit.
+const LOGS_PER_ROUND: i64 = 1 << 16;
+
+/// The result of compacting consecutive rows.
+#[derive(Debug)]
+pub(super) struct Replace {
+    pub(super) id: LogId,
+    pub(super) number: i64,
+    pub(super) epoch: LeaderEpoch,
+    /// The first and last offsets that were read.
+    pub(super) read: (i64, i64),
+    /// The rows that remain.
+    pub(super) rows: Vec<Row>,
+    pub(super) bytes_before: u64,
+    pub(super) bytes_after: u64,
+}
+
+#[derive(Debug)]
+pub(super) enum Command {
+    Write(Vec<Op>),
+    Create(LogId, String),
+    Acquire(LogId, LeaderEpoch),
+    Delete(Uuid),
+    Replace(Box<Replace>),
+}
+
+impl Command {
+    pub(super) fn bytes(&self) -> usize {
+        let len = |op: &Op| match op {
+            Op::Append(append) => append.batch.total_len(),
+            Op::Trim { .. } => 0,
+        };
+        COMMAND_BYTES
+            + if let Self::Write(ops) = self {
+                ops.iter().map(len).sum()
+            } else {
+                0
+            }
+    }
+
+    /// Whether the command must be the only one in its group commit.
+    pub(super) fn needs_own_round(&self) -> bool {
+        matches!(self, Self::Delete(_) | Self::Replace(_))
+    }
+}
+
+/// The row of a batch whose piece begins at `base`.
+pub(super) fn row(base: i64, header: &BatchHeader, append_ms: i64, bytes: Bytes) -> Row {
+    let piece = Piece {
+        base,
+        last: header.last_offset(),
+        bytes: bytes.len() as u64,
+        max_timestamp: Some(header.max_timestamp)
+            .filter(|it| *it >= 0)
+            .unwrap_or(append_ms),
+    };
+    Row::new(piece, append_ms, bytes)
+}
+
+fn merge(part: Piece, next: Piece) -> Piece {
+    Piece {
+        base: part.base,
+        last: next.last,
+        bytes: part.bytes + next.bytes,
+        max_timestamp: part.max_timestamp.max(next.max_timestamp),
+    }
+}
+
+impl Change {
+    fn of(head: Head) -> Self {
+        Self {
+            head,
+            cleared: None,
+            rows: Vec::new(),
+            parts: Vec::new(),
+        }
+    }
+
+    /// Adds a row. `committed` returns the log's last part before this group commit.
+    fn append(&mut self, row: Row, committed: impl FnOnce() -> Option<Piece>) {
+        let can_extend = |it: &Piece| {
+            let is_small = it.bytes < PART_BYTES && it.last - it.base < PART_OFFSETS;
+            is_small && it.last >= self.head.bounds.start
+        };
+        let open = match self.parts.last() {
+            Some(_) => self.parts.pop_if(|it| can_extend(it)),
+            None => committed().filter(can_extend),
+        };
+        self.parts
+            .push(open.map_or(row.piece, |open| merge(open, row.piece)));
+        self.rows.push(row);
+    }
+}
+
+pub(super) struct Plan<'a> {
+    logs: &'a Registry<Log>,
+    claim: Claim,
+    number: i64,
+    changes: BTreeMap<LogId, Change>,
+    /// Set by an `Acquire`, which must verify the claim even if it changes nothing.
+    must_check_claim: bool,
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn new(logs: &'a Registry<Log>, claim: Claim, number: i64) -> Self {
+        Self {
+            logs,
+            claim,
+            number,
+            changes: BTreeMap::new(),
+            must_check_claim: false,
+        }
+    }
+
+    /// `None` if nothing needs to be sent.
+    pub(super) fn finish(self) -> Option<Round> {
+        (self.must_check_claim || !self.changes.is_empty()).then(|| Round {
+            claim: self.claim,
+            number: self.number,
+            changes: self.changes.into_values().collect(),
+        })
+    }
+
+    fn head(&self, id: LogId) -> Result<Head, StoreError> {
+        let staged = self.changes.get(&id).map(|it| it.head.clone());
+        let own = || self.logs.get(id).filter(|it| it.shard.claim == self.claim);
+        staged
+            .or_else(|| Some(own()?.head()))
+            .ok_or(StoreError::NotFound)
+    }
+
+    fn change(&mut self, head: Head) -> &mut Change {
+        self.changes
+            .entry(head.id)
+            .or_insert_with(|| Change::of(head))
+    }
+
+    /// Plans a command, or rejects it and changes nothing.
+    pub(super) fn add(&mut self, command: Command) -> Result<(), StoreError> {
+        match command {
+            Command::Write(ops) => return self.atomic_write(&ops),
+            Command::Replace(replace) => return self.replace(*replace),
+            Command::Create(id, name) => {
+                let index = i64::try_from(self.changes.len()).unwrap_or(i64::MAX);
+                if index >= LOGS_PER_ROUND {
+                    return Err(StoreError::Unavailable("the commit is full".to_owned()));
+                }
+                if self.head(id).is_err() {
+                    self.change(Head::new(self.number * LOGS_PER_ROUND + index, id, name));
+                }
+            }
+            Command::Acquire(id, epoch) => {
+                let head = self.head(id)?;
+                if head.epoch > Some(epoch) {
+                    return Err(StoreError::Fenced);
+                }
+                self.must_check_claim = true;
+                if head.epoch != Some(epoch) {
+                    self.change(head).head.epoch = Some(epoch);
+                }
+            }
+            Command::Delete(topic) => {
+                for log in self.logs.all().iter().filter(|it| it.id().topic == topic) {
+                    if let Ok(head) = self.head(log.id()) {
+                        self.change(head).head.is_deleted = true;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn atomic_write(&mut self, ops: &[Op]) -> Result<(), StoreError> {
+        let mut staged: BTreeMap<LogId, Bounds> = BTreeMap::new();
+        for op in ops {
+            let head = self.head(op.log())?;
+            op.apply(
+                head.epoch,
+                staged.entry(head.id).or_insert(head.bounds),
+                MAX_APPEND,
+            )?;
+        }
+        for op in ops {
+            let logs = self.logs;
+            let change = self.change(self.head(op.log())?);
+            if let Op::Append(it) = op {
+                let new = row(
+                    it.expect_end,
+                    it.batch.header(),
+                    it.append_ms,
+                    it.batch.to_bytes(),
+                );
+                let last = || {
+                    logs.get(it.log)?
+                        .parts(it.expect_end - 1, |_, _| false)
+                        .pop()
+                };
+                change.append(new, last);
+                change.head.last_epoch = Some(it.epoch);
+            }
+            op.apply(change.head.epoch, &mut change.head.bounds, MAX_APPEND)?;
+        }
+        Ok(())
+    }
+
+    /// Plans a compaction step, and merges the parts that it read into one.
+    fn replace(&mut self, replace: Replace) -> Result<(), StoreError> {
+        let log = self
+            .logs
+            .get(replace.id)
+            .filter(|it| it.number == replace.number);
+        let (log, (from, last)) = (log.ok_or(StoreError::NotFound)?, replace.read);
+        let head = self.head(replace.id)?;
+        if head.epoch != Some(replace.epoch) {
+            return Err(StoreError::Fenced);
+        }
+        log.bounds_for(from)?;
+        let parts = log.parts(from, |_, next| next.base <= last);
+        let mut part = parts
+            .iter()
+            .copied()
+            .reduce(merge)
+            .ok_or(StoreError::NotFound)?;
+        part.bytes = part.bytes.saturating_sub(replace.bytes_before) + replace.bytes_after;
+        let times = replace.rows.iter().map(|it| it.piece.max_timestamp);
+        part.max_timestamp = times.fold(part.max_timestamp, i64::max);
+        let change = Change {
+            head,
+            cleared: Some(from..=last),
+            rows: replace.rows,
+            parts: vec![part],
+        };
+        self.changes.insert(replace.id, change);
+        Ok(())
+    }
+}
