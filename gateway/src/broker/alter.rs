@@ -56,8 +56,8 @@ impl TopicDefaults {
 }
 
 /// The message for an invalid stored broker config.
-pub(super) const INVALID_BROKER_CONFIG: &str = "a stored broker config is invalid; retention and compaction \
-                                      are paused for all topics until the config is corrected";
+pub(super) const INVALID_BROKER_CONFIG: &str = "a stored broker config is invalid; retention and \
+    compaction are paused for all topics until the config is corrected";
 
 fn applied(config: &BrokerConfig, id: i32, configs: &BrokerConfigs) -> Applied {
     topic_config::applied_to_broker(&config.topic_defaults, &own(id, configs))

@@ -18,8 +18,8 @@ use crate::partition::validate::TopicRules;
 use crate::partition::{AppendError, Lane, Partition};
 
 /// The message for an invalid stored topic config.
-pub(super) const INVALID_TOPIC_CONFIG: &str = "a stored topic config is invalid; retention and compaction are \
-                               paused for this topic until the config is corrected";
+pub(super) const INVALID_TOPIC_CONFIG: &str = "a stored topic config is invalid; retention and \
+    compaction are paused for this topic until the config is corrected";
 
 /// A topic to be created.
 #[derive(Debug, Clone)]

@@ -99,7 +99,9 @@ impl Authenticator {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                () = timeout => handshake.failed("other", "the client did not authenticate within 10 s"),
+                () = timeout => {
+                    handshake.failed("other", "the client did not authenticate within 10 s");
+                }
                 authenticated = handshake.run(socket) => drop(done.send(authenticated)),
             }
         })));

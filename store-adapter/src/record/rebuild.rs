@@ -232,7 +232,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn delete_horizon_does_not_change_timestamps(horizon: i64, codec in 0_u8..5, count in 1_i32..9) {
+        fn delete_horizon_keeps_timestamps(horizon: i64, codec in 0_u8..5, count in 1_i32..9) {
             let whole = compressed_batch(codec, count);
             let Rebuilt::Batch(with) = rebuild(&whole, Some(horizon), |_| true).unwrap() else {
                 panic!("not rebuilt");

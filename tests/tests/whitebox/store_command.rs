@@ -663,8 +663,8 @@ async fn check_and_the_broker_agree_on_corruption() {
                 let more = check_detected && name.starts_with("__store/");
                 assert!(
                     check_detected == broker_detected || more,
-                    "{name} of {} bytes with {what:?}, kv: {kv}: the broker says {broker_detected}, \
-                     check {check_detected}: {stderr}",
+                    "{name} of {} bytes with {what:?}, kv: {kv}: the broker says \
+                     {broker_detected}, check {check_detected}: {stderr}",
                     content.len()
                 );
                 corruptions += 1;

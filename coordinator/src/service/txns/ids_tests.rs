@@ -78,7 +78,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn incremental_write_equals_full_serialization(steps in proptest::collection::vec(step(), 1..60)) {
+    fn incremental_write_equals_full_serialization(
+        steps in proptest::collection::vec(step(), 1..60),
+    ) {
         let first: TxnSlotFile = decode(FIRST.as_bytes()).unwrap();
         let entries = first.ids.clone().into_iter();
         let mut current: Entries = entries

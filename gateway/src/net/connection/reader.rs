@@ -87,7 +87,7 @@ impl Reader {
                 biased;
                 () = self.activity.kill.cancelled() => return Ok(false),
                 () = self.shared.drain.cancelled() => return Ok(false),
-                Some(outcome) = self.unacknowledged.next() => if !self.stays_open(outcome.as_ref()) {
+                Some(close) = self.unacknowledged.next() => if !self.stays_open(close.as_ref()) {
                     return Ok(false);
                 },
                 has_bytes = self.frames.wait_for_frame(is_next) => return Ok(has_bytes?),
@@ -121,7 +121,7 @@ impl Reader {
                 biased;
                 () = self.activity.kill.cancelled() => return false,
                 () = self.shared.drain.cancelled(), if until == Until::Free => return false,
-                Some(outcome) = self.unacknowledged.next() => if !self.stays_open(outcome.as_ref()) {
+                Some(close) = self.unacknowledged.next() => if !self.stays_open(close.as_ref()) {
                     return false;
                 },
                 writer_alive = progress => if !writer_alive {

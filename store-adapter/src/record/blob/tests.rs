@@ -141,7 +141,10 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_never_panic(mut noise in prop::collection::vec(any::<u8>(), 0..300), sane: bool) {
+    fn random_bytes_never_panic(
+        mut noise in prop::collection::vec(any::<u8>(), 0..300),
+        sane: bool,
+    ) {
         if sane && noise.len() > 16 {
             noise[8..12].copy_from_slice(&60_i32.to_be_bytes());
             noise[16] = 2;

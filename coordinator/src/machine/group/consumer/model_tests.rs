@@ -28,7 +28,8 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        20 => (0..CLIENTS, prop::bool::weighted(0.8)).prop_map(|(n, delivered)| Step::Heartbeat(n, delivered)),
+        20 => (0..CLIENTS, prop::bool::weighted(0.8))
+            .prop_map(|(n, delivered)| Step::Heartbeat(n, delivered)),
         2 => (0..CLIENTS, 0..8_u8).prop_map(|(n, topics)| Step::Subscribe(n, topics)),
         2 => (0..CLIENTS - 1).prop_map(Step::Leave),
         1 => (0..3_usize, 0..7_u32).prop_map(|(n, count)| Step::Topic(n, count)),

@@ -299,7 +299,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn offsets_match_the_model_across_crashes_and_failed_writes(steps in proptest::collection::vec(step(), 1..60)) {
+    fn offsets_match_the_model_across_crashes_and_failed_writes(
+        steps in proptest::collection::vec(step(), 1..60),
+    ) {
         let mut harness = Harness::default();
         for step in &steps {
             harness.step(step);

@@ -248,8 +248,8 @@ impl Reset {
                 if let Some(requested) = requested.filter(|requested| *requested != offset) {
                     let (topic, partition) = tp;
                     print_diagnostic(&format!(
-                        "warning: offset {requested} is out of range for {topic}-{partition}; using \
-                         {offset} for group {group}"
+                        "warning: offset {requested} is out of range for {topic}-{partition}; \
+                         using {offset} for group {group}"
                     ));
                 }
                 new_offsets.insert(tp.clone(), offset);

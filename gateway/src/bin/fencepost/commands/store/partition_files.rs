@@ -184,16 +184,16 @@ fn contradiction(log: &OfflineLog, manifest: &Manifest) -> Option<String> {
         let manifest = manifest.log_start_offset;
         let log = log_name(log);
         return Some(format!(
-            "{log} starts at offset {start}, but this file shows log start offset {manifest}: deleted \
-             records have reappeared"
+            "{log} starts at offset {start}, but this file shows log start offset {manifest}: \
+             deleted records have reappeared"
         ));
     }
     let older = log.epoch.is_some() && manifest.epoch > epoch;
     let (log, manifest) = (log_name(log), manifest.epoch);
     older.then(|| {
         format!(
-            "{log} is at leader epoch {epoch}, but this file shows epoch {manifest}: any writes from \
-             that epoch are lost"
+            "{log} is at leader epoch {epoch}, but this file shows epoch {manifest}: any writes \
+             from that epoch are lost"
         )
     })
 }
@@ -202,8 +202,8 @@ fn lost_tail(log: &OfflineLog, durable_end: i64) -> Option<String> {
     let end = log.bounds.end;
     (durable_end > end).then(|| {
         format!(
-            "{} ends at offset {end}, but this file shows durable records up to offset {durable_end}: \
-             records at the end of the log are lost",
+            "{} ends at offset {end}, but this file shows durable records up to offset \
+             {durable_end}: records at the end of the log are lost",
             log_name(log)
         )
     })

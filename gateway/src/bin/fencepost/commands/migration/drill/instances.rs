@@ -94,8 +94,8 @@ impl Run<'_> {
             if let Some(status) = self.instances[1].as_mut().and_then(Process::exit_status) {
                 let last_log_line = last_line(&instance_log(self.dir.path(), 1));
                 let why = format!(
-                    "a second instance exited ({status}): {last_log_line}; use {{instance}} to give each \
-                     its own ports and IDs"
+                    "a second instance exited ({status}): {last_log_line}; use {{instance}} to \
+                     give each its own ports and IDs"
                 );
                 break (Level::Note, why);
             }
