@@ -22,10 +22,10 @@ mod harness;
 static ALLOCATED: PeakAlloc = PeakAlloc;
 
 /// Maximum bytes allocated per byte of a frame.
-const TIMES: usize = 128;
+const AMPLIFICATION_MAX: usize = 128;
 
 #[test]
-fn a_frame_takes_at_most_128_times_its_bytes() {
+fn decoding_allocates_at_most_128_times_the_frame_size() {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/corpus/request");
     let mut inputs = Vec::new();
     for entry in fs::read_dir(root).unwrap() {
@@ -41,14 +41,18 @@ fn a_frame_takes_at_most_128_times_its_bytes() {
         let before = ALLOCATED.current_usage();
         ALLOCATED.reset_peak_usage();
         let decoded = harness::decodes(frame);
-        let taken = ALLOCATED.peak_usage() - before;
+        let allocated = ALLOCATED.peak_usage() - before;
         assert!(decoded || name.starts_with("hostile-"), "{name}");
-        let limit = TIMES * frame.len();
-        assert!(taken <= limit, "{name}: {taken} bytes for {}", frame.len());
+        let limit = AMPLIFICATION_MAX * frame.len();
+        assert!(
+            allocated <= limit,
+            "{name}: {allocated} bytes for {}",
+            frame.len()
+        );
         #[allow(clippy::cast_precision_loss, reason = "shown only")]
-        let times = taken as f64 / frame.len() as f64;
-        if times > highest.0 {
-            highest = (times, name.clone());
+        let ratio = allocated as f64 / frame.len() as f64;
+        if ratio > highest.0 {
+            highest = (ratio, name.clone());
         }
     }
     println!(

@@ -133,8 +133,8 @@ stage_stores() {
     # `strict:` keeps nothing across a restart, and its reads lag.
     FENCEPOST_WIRE_STORE=strict: wire compaction:: retention:: trimming:: idempotence:: order:: \
         records:: pipeline:: transactions:: --skip kill --skip restart \
-        --skip transactions::crashes --skip the_newest_record_of_every_key --skip r03_r04 ||
-        status=1
+        --skip transactions::crashes --skip the_newest_record_of_every_key \
+        --skip fetch_lists_the_aborted_transactions || status=1
     scripts/setup-clients.sh packages servers
     # The two tests that are skipped replace or restore the embedded store's files.
     for store in postgres: s3:; do
@@ -189,7 +189,7 @@ stage_kafka() {
     export FENCEPOST_WIRE_TARGET=kafka
     wire frames:: bodies:: records:: errors:: groups:: offsets:: broker_configs:: \
         compression:: admin_tools:: configs:: security:: \
-        r15_the_leader_is_named || status=1
+        stale_leader_epoch_gets_the_current_leader || status=1
     for version in 1 2; do
         FENCEPOST_WIRE_TXN_VERSION=$version wire --include-ignored txn_apis:: transactions:: ||
             status=1

@@ -9,5 +9,5 @@ pub mod sim;
 
 pub use blackbox::{
     cluster, differential, flights, gatewayproc, groups, loadgen, migration, oracle, pipes,
-    process, raw, suites, tell, txn_tools, wallclock,
+    print_uncaptured, process, raw, suites, txn_tools, wallclock,
 };

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use crate::harness;
 
 #[test]
-fn every_input_of_every_corpus_is_survived() {
+fn no_corpus_input_panics() {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/corpus");
     for (target, run) in harness::TARGETS {
         let mut inputs = 0;

@@ -56,8 +56,8 @@ impl Random {
     }
 }
 
-fn number(of: &str, otherwise: u64) -> u64 {
-    std::env::var(of).map_or(otherwise, |text| text.parse().unwrap())
+fn env_number(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
 fn corpus() -> Vec<Vec<u8>> {
@@ -114,9 +114,9 @@ fn mutate(frame: &mut Vec<u8>, corpus: &[Vec<u8>], random: &mut Random) {
 }
 
 #[test]
-fn frames_that_were_changed_at_random_are_survived() {
-    let seed = number("MUTATIONS_SEED", 1);
-    let count = number("MUTATIONS", SHORT);
+fn randomly_mutated_frames_do_not_panic() {
+    let seed = env_number("MUTATIONS_SEED", 1);
+    let count = env_number("MUTATIONS", SHORT);
     println!("MUTATIONS={count} MUTATIONS_SEED={seed}");
     let corpus = corpus();
     let mut random = Random(seed);

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 /// ApiVersions v0 with correlation id 7 and no client id.
 const API_VERSIONS: &[u8] = b"\0\0\0\x0a\0\x12\0\0\0\0\0\x07\xff\xff";
 
-async fn asks_api_versions(address: &str) {
+async fn check_api_versions(address: &str) {
     let mut client = TcpStream::connect(address).await.unwrap();
     client.write_all(API_VERSIONS).await.unwrap();
     read_api_versions(&mut client).await;
@@ -22,11 +22,11 @@ async fn asks_api_versions(address: &str) {
 
 async fn read_api_versions(client: &mut TcpStream) {
     let len = client.read_u32().await.unwrap();
-    let mut answer = vec![0; usize::try_from(len).unwrap()];
-    client.read_exact(&mut answer).await.unwrap();
+    let mut response = vec![0; usize::try_from(len).unwrap()];
+    client.read_exact(&mut response).await.unwrap();
     // Correlation id, no error, and the number of keys.
     let keys = u8::try_from(gateway::api::api_table().len()).unwrap();
-    assert_eq!(answer[..10], [0, 0, 0, 7, 0, 0, 0, 0, 0, keys]);
+    assert_eq!(response[..10], [0, 0, 0, 7, 0, 0, 0, 0, 0, keys]);
 }
 
 /// The status and the body of a GET.
@@ -42,7 +42,7 @@ async fn get(address: &str, path: &str) -> (u16, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_in_this_process_serves_and_stops() {
+async fn embedded_broker_serves_and_shuts_down() {
     // A separate loopback address keeps other tests from reusing the ports after shutdown.
     let builder = Gateway::builder()
         .ephemeral()
@@ -51,7 +51,7 @@ async fn a_broker_in_this_process_serves_and_stops() {
     let gateway = builder.start().await.unwrap();
     let addresses = gateway.addresses().clone();
     assert_eq!(addresses.listeners["PLAINTEXT"], addresses.kafka);
-    asks_api_versions(&addresses.kafka).await;
+    check_api_versions(&addresses.kafka).await;
     let (status, ready) = get(&addresses.admin, "/readyz?verbose").await;
     assert_eq!(status, 200, "{ready}");
     assert!(ready.ends_with("ready\n"), "{ready}");
@@ -67,7 +67,7 @@ async fn a_broker_in_this_process_serves_and_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_in_use_and_an_address_off_loopback_are_refused() {
+async fn used_port_and_non_loopback_admin_address_are_rejected() {
     let first = Gateway::builder().ephemeral().start().await.unwrap();
     let taken = format!("PLAINTEXT://{}", first.addresses().kafka);
     let second = Gateway::builder().ephemeral().set("listeners", &taken);
@@ -185,11 +185,11 @@ fn signal(process: &Process, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sigterm_and_sigint_stop_in_order_and_it_starts_again() {
+async fn sigterm_and_sigint_shut_down_cleanly() {
     let dir = tempfile::tempdir().unwrap();
     for name in ["TERM", "INT"] {
         let (mut process, addresses) = start(dir.path());
-        asks_api_versions(&addresses.kafka).await;
+        check_api_versions(&addresses.kafka).await;
         assert!(get(&addresses.admin, "/livez").await.1.ends_with("ok"));
         signal(&process, name);
         assert_eq!(process.child.wait().unwrap().code(), Some(0));
@@ -200,7 +200,7 @@ async fn sigterm_and_sigint_stop_in_order_and_it_starts_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sighup_and_sigusr1_end_nothing() {
+async fn sighup_and_sigusr1_do_not_stop_the_broker() {
     let dir = tempfile::tempdir().unwrap();
     let (mut process, addresses, mut log) = start_logged(dir.path(), &[]);
     signal(&process, "HUP");
@@ -208,13 +208,13 @@ async fn sighup_and_sigusr1_end_nothing() {
     signal(&process, "USR1");
     let state = log.until("\"message\":\"state\"");
     assert!(state.contains("\"partitions\":0"), "{state}");
-    asks_api_versions(&addresses.kafka).await;
+    check_api_versions(&addresses.kafka).await;
     signal(&process, "TERM");
     assert_eq!(process.child.wait().unwrap().code(), Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_may_be_logfmt() {
+async fn logfmt_log_format_is_supported() {
     let dir = tempfile::tempdir().unwrap();
     let (mut process, addresses, mut log) = start_logged_as("logfmt", dir.path(), &[]);
     let ready = log.until(" msg=ready ");
@@ -230,7 +230,7 @@ async fn the_log_may_be_logfmt() {
 }
 
 #[test]
-fn a_double_start_is_refused() {
+fn second_start_on_the_same_data_dir_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (_first, _) = start(dir.path());
     let mut command = fencepost(&["--data-dir", dir.path().to_str().unwrap()]);
@@ -247,7 +247,7 @@ fn a_double_start_is_refused() {
 }
 
 #[test]
-fn wrong_arguments_and_values_exit_with_2_and_say_why() {
+fn invalid_arguments_exit_with_2_and_a_reason() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("server.properties");
     std::fs::copy(
@@ -285,20 +285,20 @@ fn wrong_arguments_and_values_exit_with_2_and_say_why() {
 }
 
 /// Starts a broker whose log the test can read.
-fn start_logged(data: &Path, more: &[&str]) -> (Process, gateway_addresses::Addresses, Log) {
-    start_logged_as("json", data, more)
+fn start_logged(data: &Path, extra_args: &[&str]) -> (Process, gateway_addresses::Addresses, Log) {
+    start_logged_as("json", data, extra_args)
 }
 
 fn start_logged_as(
     format: &str,
     data: &Path,
-    more: &[&str],
+    extra_args: &[&str],
 ) -> (Process, gateway_addresses::Addresses, Log) {
     let mut command = fencepost(&["--data-dir", data.to_str().unwrap(), "--print-addresses"]);
     command.args(["--admin-listen", "127.0.0.1:0", "--log-format", format]);
     command.args(["--override", "listeners=PLAINTEXT://127.0.0.1:0"]);
     command
-        .args(more)
+        .args(extra_args)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
@@ -339,7 +339,7 @@ fn describe_many_groups() -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_signal_during_the_drain_ends_the_process_at_once() {
+async fn second_signal_during_drain_exits_immediately() {
     let dir = tempfile::tempdir().unwrap();
     let slow = ["--override", "shutdown.drain.ms=600000"];
     let (mut process, addresses, mut log) = start_logged(dir.path(), &slow);
@@ -351,8 +351,12 @@ async fn a_second_signal_during_the_drain_ends_the_process_at_once() {
         .await
         .unwrap();
     client.write_all(&describe_many_groups()).await.unwrap();
-    let owed = "fencepost_requests_inflight{api=\"DescribeGroups\"} 1\n";
-    while !get(&addresses.admin, "/metrics").await.1.contains(owed) {
+    let in_flight = "fencepost_requests_inflight{api=\"DescribeGroups\"} 1\n";
+    while !get(&addresses.admin, "/metrics")
+        .await
+        .1
+        .contains(in_flight)
+    {
         tokio::task::yield_now().await;
     }
     signal(&process, "TERM");
@@ -364,7 +368,7 @@ async fn a_second_signal_during_the_drain_ends_the_process_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_reads_no_answer_of_the_admin_port_does_not_hold_the_process() {
+async fn stalled_admin_client_does_not_block_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let (mut process, addresses) = start(dir.path());
     let client = tokio::net::TcpSocket::new_v4().unwrap();
@@ -391,30 +395,30 @@ async fn who_reads_no_answer_of_the_admin_port_does_not_hold_the_process() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_that_was_taken_over_says_so_once_and_exits_with_1() {
+async fn fenced_process_logs_one_error_and_exits_with_1() {
     let dir = tempfile::tempdir().unwrap();
     let (mut first, addresses, mut log) = start_logged(dir.path(), &[]);
-    asks_api_versions(&addresses.kafka).await;
+    check_api_versions(&addresses.kafka).await;
     // A slot takeover still in progress would detect the second process on its own.
-    coordinates(&addresses.admin).await;
+    await_coordinators(&addresses.admin).await;
     // Hide the first process from the second, as if it ran on another host and lost its heartbeat.
     let registration = dir.path().join("__cluster/brokers/kaas-0.json");
     std::fs::remove_file(registration).unwrap();
     let index = tempfile::tempdir().unwrap();
     let index = index.path().to_str().unwrap();
     let (_second, addresses, _log) = start_logged(dir.path(), &["--index-dir", index]);
-    asks_api_versions(&addresses.kafka).await;
+    check_api_versions(&addresses.kafka).await;
     assert_eq!(first.child.wait().unwrap().code(), Some(1));
     let mut rest = String::new();
     log.0.read_to_string(&mut rest).unwrap();
-    let said = "another process with this broker ID has taken over; shutting down";
+    let expected = "another process with this broker ID has taken over; shutting down";
     let errors: Vec<_> = rest.lines().filter(|line| line.contains("ERROR")).collect();
     assert_eq!(errors.len(), 1, "{rest}");
-    assert!(errors[0].contains(said), "{rest}");
+    assert!(errors[0].contains(expected), "{rest}");
 }
 
 /// Waits until the broker has loaded all of its coordinator slots.
-async fn coordinates(admin: &str) {
+async fn await_coordinators(admin: &str) {
     let mut pace = tokio::time::interval(Duration::from_millis(20));
     while !get(admin, "/readyz?verbose")
         .await
@@ -426,12 +430,12 @@ async fn coordinates(admin: &str) {
 }
 
 /// Starts a broker on `data`, expects startup to fail, and returns the logged error.
-fn refused(data: &Path, more: &[&str]) -> String {
+fn startup_error(data: &Path, extra_args: &[&str]) -> String {
     let mut command = fencepost(&["--data-dir", data.to_str().unwrap()]);
     command.args(["--admin-listen", "127.0.0.1:0", "--log-format", "json"]);
     command.args(["--override", "listeners=PLAINTEXT://127.0.0.1:0"]);
     command
-        .args(more)
+        .args(extra_args)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
@@ -442,7 +446,12 @@ fn refused(data: &Path, more: &[&str]) -> String {
     let line = log.until("\"message\":\"");
     let mut line: serde_json::Value = serde_json::from_str(&line).unwrap();
     while line["message"] != "failed to start the broker" {
-        assert_ne!(line["message"], "ready", "{} {more:?}", data.display());
+        assert_ne!(
+            line["message"],
+            "ready",
+            "{} {extra_args:?}",
+            data.display()
+        );
         line = serde_json::from_str(&log.until("\"message\":\"")).unwrap();
     }
     assert_eq!(process.child.wait().unwrap().code(), Some(1));
@@ -454,33 +463,43 @@ fn refused(data: &Path, more: &[&str]) -> String {
     clippy::disallowed_methods,
     reason = "files are damaged behind the broker's back"
 )]
-fn every_refused_start_names_the_file_and_what_is_wrong() {
+fn startup_errors_name_the_file_and_the_cause() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     std::fs::write(&file, "x").unwrap();
     let within = file.join("data");
-    let whole = dir.path().join("whole");
-    let (mut process, _) = start(&whole);
+    let intact = dir.path().join("whole");
+    let (mut process, _) = start(&intact);
     signal(&process, "TERM");
     process.child.wait().unwrap();
     let broken = |path: &str, content: &[u8]| {
         let copy = dir.path().join(path.replace('/', "-"));
-        let copied = Command::new("cp").arg("-a").arg(&whole).arg(&copy).status();
+        let copied = Command::new("cp")
+            .arg("-a")
+            .arg(&intact)
+            .arg(&copy)
+            .status();
         assert!(copied.unwrap().success());
         std::fs::write(copy.join(path), content).unwrap();
         copy
     };
     let index = file.to_str().unwrap();
     let mut cases = vec![
-        (refused(&file, &[]), "file: failed to use as a directory"),
         (
-            refused(&within, &[]),
+            startup_error(&file, &[]),
+            "file: failed to use as a directory",
+        ),
+        (
+            startup_error(&within, &[]),
             "file/data: failed to use as a directory",
         ),
-        (refused(&whole, &["--index-dir", index]), "file/cluster-id"),
+        (
+            startup_error(&intact, &["--index-dir", index]),
+            "file/cluster-id",
+        ),
     ];
     for path in ["__cluster/cluster.json", "__cluster/assignment.json"] {
-        cases.push((refused(&broken(path, b"no json"), &[]), path));
+        cases.push((startup_error(&broken(path, b"no json"), &[]), path));
     }
     for (error, path) in cases {
         assert!(error.contains(path), "{path} is not in {error:?}");
@@ -517,7 +536,7 @@ impl<'de> serde::Deserialize<'de> for Keys {
 }
 
 #[test]
-fn a_log_for_machines_has_every_key_once_and_says_what_the_banner_says() {
+fn json_ready_line_has_unique_keys_and_the_banner_fields() {
     let dir = tempfile::tempdir().unwrap();
     let (_process, addresses, mut log) = start_logged(dir.path(), &[]);
     let line = log.until("\"ready\"");
@@ -543,35 +562,35 @@ fn a_log_for_machines_has_every_key_once_and_says_what_the_banner_says() {
 }
 
 #[test]
-fn a_log_for_people_warns_once_of_each_key_without_effect_and_ends_with_the_banner() {
+fn pretty_log_warns_once_per_ignored_key_and_ends_with_the_banner() {
     let dir = tempfile::tempdir().unwrap();
-    let more = [
+    let extra_args = [
         "--override",
         "no.such.key=1",
         "--override",
         "default.replication.factor=3",
     ];
-    let (_process, addresses, mut log) = start_logged_as("pretty", dir.path(), &more);
-    let mut said = Vec::new();
-    while !said
+    let (_process, addresses, mut log) = start_logged_as("pretty", dir.path(), &extra_args);
+    let mut lines = Vec::new();
+    while !lines
         .last()
         .is_some_and(|line: &String| line.contains("kcat"))
     {
-        said.push(log.until("\n"));
+        lines.push(log.until("\n"));
     }
     for (key, why) in [
         ("no.such.key", "is not a known key"),
         ("default.replication.factor", "one replica per live broker"),
     ] {
-        let warnings = said.iter().filter(|line| line.contains(key));
+        let warnings = lines.iter().filter(|line| line.contains(key));
         let warnings: Vec<_> = warnings.collect();
-        assert_eq!(warnings.len(), 1, "{said:?}");
+        assert_eq!(warnings.len(), 1, "{lines:?}");
         assert!(
             warnings[0].contains("WARN") && warnings[0].contains(why),
             "{warnings:?}"
         );
     }
-    let banner = said
+    let banner = lines
         .iter()
         .position(|line| line.starts_with("fencepost "))
         .unwrap();
@@ -587,11 +606,11 @@ fn a_log_for_people_warns_once_of_each_key_without_effect_and_ends_with_the_bann
          echo hello | kcat -P -b {kafka} -t greetings -X enable.idempotence=true\n",
         env!("CARGO_PKG_VERSION")
     );
-    assert_eq!(said[banner..].concat(), expected);
+    assert_eq!(lines[banner..].concat(), expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_connection_that_is_closed_for_what_it_sent_has_one_line() {
+async fn connection_closed_for_invalid_input_is_logged_once() {
     let dir = tempfile::tempdir().unwrap();
     let (process, addresses, mut log) = start_logged(dir.path(), &[]);
     // A negative length, an oversized length, and an unknown API key.
@@ -602,9 +621,9 @@ async fn each_connection_that_is_closed_for_what_it_sent_has_one_line() {
     ] {
         let mut client = TcpStream::connect(&addresses.kafka).await.unwrap();
         client.write_all(wrong).await.unwrap();
-        let mut answer = Vec::new();
-        client.read_to_end(&mut answer).await.unwrap();
-        assert!(answer.is_empty());
+        let mut response = Vec::new();
+        client.read_to_end(&mut response).await.unwrap();
+        assert!(response.is_empty());
         let peer = client.local_addr().unwrap().to_string();
         let line = log.until("connection closed");
         let line: serde_json::Value = serde_json::from_str(&line).unwrap();

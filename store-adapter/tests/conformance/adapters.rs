@@ -230,9 +230,9 @@ pub(crate) struct Adapter {
     /// Creates a fresh harness.
     pub(crate) harness: fn() -> Box<dyn Harness>,
     /// Guarantees that do not apply to this store, or are tested elsewhere.
-    pub(crate) left_out: &'static [u8],
+    pub(crate) skipped_points: &'static [u8],
     /// Tests that its harness cannot run.
-    pub(crate) cannot: &'static [&'static str],
+    pub(crate) skipped_tests: &'static [&'static str],
 }
 
 /// The column of a layout.
@@ -250,37 +250,37 @@ pub(crate) const ADAPTERS: &[Adapter] = &[
     Adapter {
         name: "memory:",
         harness: || Box::new(Memory::new()),
-        left_out: &[12, 13, 14, 15, 16, 17, 19, 25, 26, 27, 28, 32],
-        cannot: &[],
+        skipped_points: &[12, 13, 14, 15, 16, 17, 19, 25, 26, 27, 28, 32],
+        skipped_tests: &[],
     },
     Adapter {
         name: "strict:",
         harness: || Box::new(Strict::new()),
-        left_out: &[12, 13, 14, 15, 16, 17, 19, 25, 26, 27, 28, 32],
-        cannot: &[],
+        skipped_points: &[12, 13, 14, 15, 16, 17, 19, 25, 26, 27, 28, 32],
+        skipped_tests: &[],
     },
     Adapter {
         name: "sled: in memory",
         harness: || Box::new(Journal::memory()),
-        left_out: &[],
-        cannot: &[],
+        skipped_points: &[],
+        skipped_tests: &[],
     },
     Adapter {
         name: "sled:",
         harness: || Box::new(Journal::posix()),
-        left_out: &[13, 32],
-        cannot: &[],
+        skipped_points: &[13, 32],
+        skipped_tests: &[],
     },
     Adapter {
         name: "sled: unsynced",
         harness: || Box::new(Journal::unsynced()),
-        left_out: &[13, 32],
-        cannot: &[],
+        skipped_points: &[13, 32],
+        skipped_tests: &[],
     },
     Adapter {
         name: "sled:?layout=kv",
         harness: || Box::new(Kv::new()),
-        left_out: &[13, 32],
-        cannot: &["acked_survives_kill", "trim_survives_kill"],
+        skipped_points: &[13, 32],
+        skipped_tests: &["acked_survives_kill", "trim_survives_kill"],
     },
 ];

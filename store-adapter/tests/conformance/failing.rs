@@ -25,8 +25,8 @@ const FAULTS: [StepFault; 4] = [
     StepFault::TooManyOpenFiles,
 ];
 /// Steps tested concurrently, each in its own store.
-const AT_ONCE: usize = 4;
-const PACE: Duration = Duration::from_millis(20);
+const CONCURRENCY: usize = 4;
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 /// Batches of the log that is compacted.
 const BATCHES: i64 = 8;
 /// Start offset of that log after the trim.
@@ -38,7 +38,7 @@ const OTHER: LogId = LogId {
 };
 
 /// The fault, and whether the operation takes effect before it fails.
-type How = (StepFault, bool);
+type FaultMode = (StepFault, bool);
 
 /// Retries failed store operations as a broker does.
 struct Broker {
@@ -49,24 +49,24 @@ struct Broker {
 
 impl Broker {
     /// Counts a retry. After ten it sleeps, because the store may be recovering in the background.
-    async fn tried(&mut self, error: &StoreError) {
+    async fn back_off(&mut self, error: &StoreError) {
         self.tries += 1;
         assert!(self.tries < 1_000, "it does not go on: {error:?}");
         if self.tries > 10 {
-            Env::real().clock.sleep(PACE).await;
+            Env::real().clock.sleep(RETRY_BACKOFF).await;
         }
     }
 
     async fn open(&mut self) {
         while let Err(error) = stores::try_open(&self.store, self.instance).await {
-            self.tried(&error).await;
+            self.back_off(&error).await;
             self.instance += 1;
         }
     }
 
     /// Reopens the shard if it went offline.
-    async fn failed(&mut self, error: &StoreError) {
-        self.tried(error).await;
+    async fn recover(&mut self, error: &StoreError) {
+        self.back_off(error).await;
         match error {
             StoreError::Offline(_) | StoreError::Corrupt { .. } | StoreError::Fenced => {
                 self.instance += 1;
@@ -77,14 +77,14 @@ impl Broker {
     }
 
     /// Retries `work` until it succeeds.
-    async fn until<T>(
+    async fn retry<T>(
         &mut self,
         work: impl AsyncFn(&Arc<dyn LogStore>) -> Result<T, StoreError>,
     ) -> T {
         loop {
             match work(&self.store).await {
                 Ok(done) => return done,
-                Err(error) => self.failed(&error).await,
+                Err(error) => self.recover(&error).await,
             }
         }
     }
@@ -99,11 +99,11 @@ impl Broker {
             let Err(error) = sent else {
                 return;
             };
-            self.failed(&error).await;
+            self.recover(&error).await;
             let acquire = async |store: &Arc<dyn LogStore>| {
                 store.acquire(stores::log(partition), EPOCH).await
             };
-            let found = self.until(acquire).await.bounds.end;
+            let found = self.retry(acquire).await.bounds.end;
             if found == end + 1 {
                 return;
             }
@@ -113,26 +113,27 @@ impl Broker {
 
     async fn compact(&mut self, upto: i64) {
         loop {
-            let rewrite =
-                async |store: &Arc<dyn LogStore>| store.rewrite(stores::thirds(0, upto)).await;
-            let done = self.until(rewrite).await;
+            let rewrite = async |store: &Arc<dyn LogStore>| {
+                store.rewrite(stores::keep_every_third(0, upto)).await
+            };
+            let done = self.retry(rewrite).await;
             if done.upto >= upto {
                 return;
             }
-            let less = StoreError::Unavailable(format!("{done:?}"));
-            self.tried(&less).await;
+            let incomplete = StoreError::Unavailable(format!("{done:?}"));
+            self.back_off(&incomplete).await;
         }
     }
 }
 
 /// Runs the workload with a fault at `step`. Returns whether that step was reached.
-async fn live(layout: Layout, step: u64, (fault, behind): How) -> bool {
+async fn run_with_fault(layout: Layout, step: u64, (fault, after_step): FaultMode) -> bool {
     let dir = tempfile::tempdir().unwrap();
     let gate = GateVolume::new(
         Arc::new(PosixVolume::open(dir.path()).unwrap()),
         Arc::default(),
     );
-    gate.fail_at(step, fault, behind);
+    gate.fail_at(step, fault, after_step);
     let volume: Arc<dyn Volume> = Arc::new(gate.clone());
     let mut broker = Broker {
         store: stores::store_on(layout, volume, dir.path(), &Arc::default()),
@@ -142,10 +143,10 @@ async fn live(layout: Layout, step: u64, (fault, behind): How) -> bool {
     broker.open().await;
     for id in [stores::log(0), stores::log(1), OTHER] {
         broker
-            .until(async |store| store.create(id, "orders", SHARD).await)
+            .retry(async |store| store.create(id, "orders", SHARD).await)
             .await;
         broker
-            .until(async |store| store.acquire(id, EPOCH).await)
+            .retry(async |store| store.acquire(id, EPOCH).await)
             .await;
     }
     for end in 0..BATCHES {
@@ -154,10 +155,10 @@ async fn live(layout: Layout, step: u64, (fault, behind): How) -> bool {
     broker.append(1, 0).await;
     broker.compact(BATCHES - 1).await;
     broker
-        .until(async |store| store.submit(vec![stores::trim(0, START)]).await)
+        .retry(async |store| store.submit(vec![stores::trim(0, START)]).await)
         .await;
     broker
-        .until(async |store| store.delete(OTHER.topic).await)
+        .retry(async |store| store.delete(OTHER.topic).await)
         .await;
     // Reopen the shard while it is open.
     broker.instance += 1;
@@ -165,24 +166,24 @@ async fn live(layout: Layout, step: u64, (fault, behind): How) -> bool {
     broker.append(1, 1).await;
     for partition in [0, 1] {
         broker
-            .until(async |store| stores::read_all(store, partition).await)
+            .retry(async |store| stores::read_all(store, partition).await)
             .await;
     }
-    let what = format!("step {step}, {fault:?}, behind {behind}");
+    let what = format!("step {step}, {fault:?}, behind {after_step}");
     if gate.has_triggered() {
-        holds(&broker.store, &what).await;
+        assert_contents(&broker.store, &what).await;
     }
     // A failed close is equivalent to a kill.
     broker.store.close().await.ok();
-    let came = gate.has_triggered();
+    let injected = gate.has_triggered();
     drop(broker);
-    after(layout, dir.path(), &what).await;
-    came
+    assert_after_reopen(layout, dir.path(), &what).await;
+    injected
 }
 
 /// Asserts that acknowledged data is present and that removed data is gone.
-async fn holds(store: &Arc<dyn LogStore>, what: &str) {
-    let (bounds, gone) = stores::check_thirds(store, 0).await.unwrap();
+async fn assert_contents(store: &Arc<dyn LogStore>, what: &str) {
+    let (bounds, gone) = stores::check_compacted(store, 0).await.unwrap();
     assert_eq!((bounds.start, bounds.end), (START, BATCHES), "{what}");
     // Of offsets 2 to 7, compaction keeps 3, 6 and the last one.
     assert_eq!(gone, 3, "{what}");
@@ -191,14 +192,14 @@ async fn holds(store: &Arc<dyn LogStore>, what: &str) {
     assert_eq!(store.bounds(OTHER), None, "{what}");
 }
 
-async fn after(layout: Layout, dir: &Path, what: &str) {
+async fn assert_after_reopen(layout: Layout, dir: &Path, what: &str) {
     let store = stores::open(layout, dir, 1000).await;
-    holds(&store, what).await;
+    assert_contents(&store, what).await;
     stores::close(store).await;
 }
 
 /// The faults to inject at `step`: all eight at full size, otherwise two.
-fn hows(step: usize) -> Vec<How> {
+fn fault_modes(step: usize) -> Vec<FaultMode> {
     let fault = |n: usize| FAULTS[n % FAULTS.len()];
     if full() {
         let all = FAULTS.into_iter();
@@ -212,16 +213,16 @@ fn hows(step: usize) -> Vec<How> {
 /// No fault at any step loses acknowledged data or stops the store permanently.
 pub(crate) async fn every_step_fails_once(layout: Layout) {
     let mut failures = 0;
-    for first in (0..).step_by(AT_ONCE) {
-        let steps = first..first + AT_ONCE;
-        let lives = steps.flat_map(|step| {
-            let how = hows(step).into_iter();
-            how.map(move |how| live(layout, step as u64, how))
+    for first in (0..).step_by(CONCURRENCY) {
+        let steps = first..first + CONCURRENCY;
+        let runs = steps.flat_map(|step| {
+            let modes = fault_modes(step).into_iter();
+            modes.map(move |mode| run_with_fault(layout, step as u64, mode))
         });
-        let failed = join_all(lives).await;
-        let came = failed.into_iter().filter(|failed| *failed).count();
-        failures += came;
-        if came == 0 {
+        let failed = join_all(runs).await;
+        let injected = failed.into_iter().filter(|failed| *failed).count();
+        failures += injected;
+        if injected == 0 {
             break;
         }
     }

@@ -20,7 +20,7 @@ async fn gated(layout: Layout, dir: &Path) -> (GateVolume, Arc<dyn LogStore>) {
     let volume: Arc<dyn Volume> = Arc::new(gate.clone());
     let store = stores::store_on(layout, volume, dir, &Arc::default());
     stores::try_open(&store, 1).await.unwrap();
-    stores::add(&store, 0).await;
+    stores::add_log(&store, 0).await;
     for end in 0..5 {
         store.submit(vec![stores::append(0, end)]).await.unwrap();
     }
@@ -36,11 +36,11 @@ pub(crate) async fn failing_syncs_and_a_full_disk(layout: Layout) {
     let queued = [5, 6].map(|end| store.submit(vec![stores::append(0, end)]));
     for commit in queued {
         let failed = commit.await.unwrap_err();
-        let told = matches!(
+        let expected = matches!(
             failed,
             StoreError::Uncertain { fenced: false } | StoreError::Offline(_)
         );
-        assert!(told, "{failed:?}");
+        assert!(expected, "{failed:?}");
     }
     let offline = store.check_shard(SHARD);
     assert!(
@@ -96,11 +96,11 @@ impl Random for Seeded {
 
 /// Another owner claims the shard after a commit is durable but before it is acknowledged. The old
 /// owner reports no success, and the next owner finds all or none of the operation group.
-pub(crate) async fn fenced_between_sync_and_answer(layout: Layout) {
+pub(crate) async fn fenced_between_sync_and_response(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let (gate, store) = gated(layout, dir.path()).await;
     for partition in [1, 2] {
-        stores::add(&store, partition).await;
+        stores::add_log(&store, partition).await;
     }
     let volume: Arc<dyn Volume> = Arc::new(PosixVolume::open(dir.path()).unwrap());
     gate.after_sync(Box::pin(async move {
@@ -120,10 +120,10 @@ pub(crate) async fn fenced_between_sync_and_answer(layout: Layout) {
         stores::append(1, 0),
         stores::append(2, 0),
     ];
-    let told = store.submit(ops).await;
-    assert_eq!(told, Err(StoreError::Uncertain { fenced: true }));
-    let behind = store.submit(vec![stores::append(0, 6)]).await;
-    assert_eq!(behind, Err(StoreError::Fenced));
+    let result = store.submit(ops).await;
+    assert_eq!(result, Err(StoreError::Uncertain { fenced: true }));
+    let next_append = store.submit(vec![stores::append(0, 6)]).await;
+    assert_eq!(next_append, Err(StoreError::Fenced));
     if layout == Layout::Journal {
         // The next owner runs on another machine, with its own index.
         let index = dir.path().join("index");

@@ -3,7 +3,7 @@
 
 use store_adapter::conformance::full_or;
 
-use crate::process::{COMPACTED, SINGLE, Store, TOGETHER, start};
+use crate::process::{COMPACTED, GROUPED, SINGLE, Store, start};
 use crate::stores::{self, Layout};
 
 /// Every append and trim that a killed process exposed or acknowledged survives. A group over three
@@ -12,7 +12,7 @@ pub(crate) async fn killed_processes(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let mut random = fastrand::Rng::with_seed(layout as u64);
     let mut instance = 1;
-    let (mut compacted, mut all_gone) = (0, 0);
+    let (mut compacted, mut total_removed) = (0, 0);
     for round in 0..full_or(200, 50) {
         let mut child = start("write", layout, dir.path(), instance);
         instance += 1;
@@ -30,27 +30,27 @@ pub(crate) async fn killed_processes(layout: Layout) {
             }
         }
         // A last line may be torn by the kill; the one before it is not.
-        let said: Vec<String> = last.into_iter().chain(child.kill()).collect();
+        let lines: Vec<String> = last.into_iter().chain(child.kill()).collect();
         let whole = |line: &&String| line.split(' ').count() == 12;
-        let acked: Vec<i64> = said
+        let acked: Vec<i64> = lines
             .iter()
             .rev()
-            .skip(usize::from(said.len() > 1))
+            .skip(usize::from(lines.len() > 1))
             .find(whole)
             .map(|line| line.split(' ').map(|word| word.parse().unwrap()).collect())
             .unwrap_or_default();
         let store = stores::open(layout, dir.path(), instance).await;
         instance += 1;
         let mut together = Vec::new();
-        for partition in SINGLE.chain(TOGETHER) {
+        for partition in SINGLE.chain(GROUPED) {
             if store.bounds(stores::log(partition)).is_none() {
                 // The child was killed before it created this log.
                 assert!(acked.is_empty());
                 continue;
             }
             let bounds = if partition == COMPACTED {
-                let (bounds, gone) = stores::check_thirds(&store, partition).await.unwrap();
-                all_gone += gone;
+                let (bounds, removed) = stores::check_compacted(&store, partition).await.unwrap();
+                total_removed += removed;
                 bounds
             } else {
                 stores::check(&store, partition).await.unwrap()
@@ -61,7 +61,7 @@ pub(crate) async fn killed_processes(layout: Layout) {
                     "round {round}"
                 );
             }
-            if TOGETHER.contains(&partition) {
+            if GROUPED.contains(&partition) {
                 together.push(bounds.end);
             }
         }
@@ -73,17 +73,17 @@ pub(crate) async fn killed_processes(layout: Layout) {
         stores::close(store).await;
     }
     println!(
-        "12 {}: {compacted} killed behind a compaction and in the next, {all_gone} batches gone",
+        "12 {}: {compacted} killed behind a compaction and in the next, {total_removed} batches gone",
         layout.name()
     );
-    assert!(compacted > 10 && all_gone > 0, "{compacted}");
+    assert!(compacted > 10 && total_removed > 0, "{compacted}");
 }
 
 /// Trims every log, to keep the iterations fast.
 async fn trim(store: &Store) {
-    for partition in SINGLE.chain(TOGETHER) {
+    for partition in SINGLE.chain(GROUPED) {
         if let Some(bounds) = store.bounds(stores::log(partition)) {
-            stores::add(store, partition).await;
+            stores::add_log(store, partition).await;
             let start = (bounds.end - 20).max(bounds.start);
             store
                 .submit(vec![stores::trim(partition, start)])

@@ -17,8 +17,8 @@
 )]
 
 mod adapters;
+mod corruption;
 mod counts;
-mod damage;
 mod failing;
 mod faults;
 mod kills;
@@ -49,7 +49,7 @@ use self::stores::Layout;
 /// Tests slower than this print their duration.
 const SLOW: Duration = Duration::from_secs(3);
 /// Default for `--test-threads`.
-const SIDE_BY_SIDE: usize = 4;
+const DEFAULT_THREADS: usize = 4;
 /// Tests with time limits. At full size the limits are enforced, so these run last and alone.
 const TIMED: [&str; 3] = ["a_thousand_logs", "opening_time", "speed"];
 /// Name of the test that compares the suite with its documentation.
@@ -67,14 +67,14 @@ struct Case {
 #[derive(Clone, Copy)]
 enum Work {
     Suite(fn() -> Box<dyn Harness>, Run),
-    Layout(Layout, OfLayout),
+    Layout(Layout, LayoutTest),
 }
 
 /// A test that needs a directory, child processes or corrupt files.
-type OfLayout = fn(Layout) -> Pin<Box<dyn Future<Output = ()>>>;
+type LayoutTest = fn(Layout) -> Pin<Box<dyn Future<Output = ()>>>;
 
 /// The tests that need more than a harness: guarantee number, name, layouts and function.
-fn of_layouts() -> Vec<(u8, &'static str, &'static [Layout], OfLayout)> {
+fn layout_tests() -> Vec<(u8, &'static str, &'static [Layout], LayoutTest)> {
     macro_rules! points {
         ($($number:literal $module:ident::$name:ident $layouts:expr,)*) => {
             vec![$((
@@ -88,10 +88,10 @@ fn of_layouts() -> Vec<(u8, &'static str, &'static [Layout], OfLayout)> {
     const BOTH: &[Layout] = &[Layout::Journal, Layout::Kv];
     const KV: &[Layout] = &[Layout::Kv];
     points![
-        0 opening::memory_behind_many_batches BOTH,
+        0 opening::memory_after_many_batches BOTH,
         12 kills::killed_processes BOTH,
-        14 damage::cuts_and_losses KV,
-        15 damage::flips KV,
+        14 corruption::cuts_and_losses KV,
+        15 corruption::flips KV,
         17 failing::every_step_fails_once BOTH,
         17 faults::failing_syncs_and_a_full_disk KV,
         19 space::space BOTH,
@@ -100,7 +100,7 @@ fn of_layouts() -> Vec<(u8, &'static str, &'static [Layout], OfLayout)> {
         27 opening::a_newer_format BOTH,
         28 opening::opening_time &[Layout::Journal],
         30 speed::speed &[Layout::Journal],
-        31 faults::fenced_between_sync_and_answer BOTH,
+        31 faults::fenced_between_sync_and_response BOTH,
     ]
 }
 
@@ -110,7 +110,7 @@ type Outcomes = BTreeMap<(u8, &'static str), Vec<Option<bool>>>;
 fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
     // These go first because they take longest.
-    for (number, name, layouts, run) in of_layouts() {
+    for (number, name, layouts, run) in layout_tests() {
         for column in 0..ADAPTERS.len() {
             let mut layouts = layouts.iter().copied();
             let layout = layouts.find(|layout| adapters::column_of(*layout) == column);
@@ -124,8 +124,8 @@ fn cases() -> Vec<Case> {
     }
     for point in points() {
         for (column, adapter) in ADAPTERS.iter().enumerate() {
-            let omitted =
-                adapter.left_out.contains(&point.number) || adapter.cannot.contains(&point.name);
+            let omitted = adapter.skipped_points.contains(&point.number)
+                || adapter.skipped_tests.contains(&point.name);
             cases.push(Case {
                 number: point.number,
                 name: point.name,
@@ -138,7 +138,7 @@ fn cases() -> Vec<Case> {
 }
 
 impl Case {
-    fn line(&self) -> String {
+    fn label(&self) -> String {
         format!(
             "{} {} {}",
             self.number, self.name, ADAPTERS[self.adapter].name
@@ -146,7 +146,7 @@ impl Case {
     }
 
     /// The libtest name of this case.
-    fn test(&self) -> String {
+    fn test_name(&self) -> String {
         let adapter = ADAPTERS[self.adapter].name;
         let words = adapter.split(|letter: char| !letter.is_ascii_alphanumeric());
         let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
@@ -159,7 +159,7 @@ impl Case {
     }
 
     fn into_trial(self, shared: Arc<Shared>) -> Trial {
-        Trial::ignorable_test(self.test(), move || self.run(&shared))
+        Trial::ignorable_test(self.test_name(), move || self.run(&shared))
     }
 
     fn run(&self, shared: &Shared) -> Result<Completion, Failed> {
@@ -178,12 +178,12 @@ impl Case {
                     run(&*harness).await;
                 }),
             };
-            let thread = thread::Builder::new().name(self.line());
+            let thread = thread::Builder::new().name(self.label());
             thread.spawn_scoped(scope, work).unwrap().join().is_ok()
         });
         let took = began.elapsed();
         if took > SLOW {
-            println!("{}: {:.1} s", self.line(), took.as_secs_f64());
+            println!("{}: {:.1} s", self.label(), took.as_secs_f64());
         }
         let mut outcomes = shared.outcomes.lock();
         let row = outcomes.entry((self.number, self.name)).or_default();
@@ -192,7 +192,7 @@ impl Case {
         if passed {
             Ok(Completion::Completed)
         } else {
-            Err(format!("thread '{}' panicked; see its message above", self.line()).into())
+            Err(format!("thread '{}' panicked; see its message above", self.label()).into())
         }
     }
 }
@@ -223,7 +223,7 @@ fn main() -> ExitCode {
     // libtest-mimic supports one filter and matches names only. Apply the filters here, and pass
     // it the exact names to skip.
     let mut tests = vec![(DOCS_TEST.to_owned(), String::new())];
-    tests.extend(cases.iter().map(|case| (case.test(), case.line())));
+    tests.extend(cases.iter().map(|case| (case.test_name(), case.label())));
     tests.retain(|(name, label)| !is_selected(&arguments, &filters, name, label));
     arguments.skip = tests.into_iter().map(|(name, _)| name).collect();
     arguments.exact = true;
@@ -269,7 +269,7 @@ fn parse_arguments() -> (Arguments, Vec<String>) {
         }
     }
     let mut arguments = Arguments::from_iter(options);
-    arguments.test_threads = Some(arguments.test_threads.unwrap_or(SIDE_BY_SIDE).max(1));
+    arguments.test_threads = Some(arguments.test_threads.unwrap_or(DEFAULT_THREADS).max(1));
     (arguments, filters)
 }
 
@@ -300,7 +300,7 @@ fn print_totals(outcomes: &Outcomes, took: Duration) {
 }
 
 fn check_documentation() -> Result<(), Failed> {
-    let problems = undocumented();
+    let problems = doc_mismatches();
     if problems.is_empty() {
         Ok(())
     } else {
@@ -309,7 +309,7 @@ fn check_documentation() -> Result<(), Failed> {
 }
 
 /// Lists the differences between the documentation and this suite.
-fn undocumented() -> Vec<String> {
+fn doc_mismatches() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let list = fs::read_to_string(root.join("../docs/store-conformance.md")).unwrap();
     let line_of = |number: u8| {

@@ -24,13 +24,16 @@ pub(crate) async fn a_thousand_logs(layout: Layout) {
     let acquired = join_all(acquired).await;
     assert!(acquired.iter().all(Result::is_ok));
     let appends = (0..logs).map(|log| store.submit(vec![stores::append(log, 0)]));
-    stores::done(appends.collect()).await;
+    stores::await_all(appends.collect()).await;
     stores::close(store).await;
     let mut child = start("many", layout, dir.path(), 2);
-    let said = child.line().unwrap();
-    let figures: Vec<u64> = said.split(' ').map(|word| word.parse().unwrap()).collect();
+    let output = child.line().unwrap();
+    let figures: Vec<u64> = output
+        .split(' ')
+        .map(|word| word.parse().unwrap())
+        .collect();
     let [found, millis, handles, kib] = figures[..] else {
-        panic!("{said}");
+        panic!("{output}");
     };
     println!(
         "25 {}: 1000 logs open in {millis} ms, {handles} handles, {} MiB resident",
@@ -48,7 +51,7 @@ pub(crate) async fn a_thousand_logs(layout: Layout) {
 }
 
 /// Memory use is bounded regardless of the amount of stored data.
-pub(crate) async fn memory_behind_many_batches(layout: Layout) {
+pub(crate) async fn memory_after_many_batches(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let mib = full_or(1024, 384);
     let mut child = start("much", layout, dir.path(), mib);
@@ -58,11 +61,11 @@ pub(crate) async fn memory_behind_many_batches(layout: Layout) {
         layout.name(),
         kib / 1024
     );
-    let most = match layout {
+    let max_mib = match layout {
         Layout::Journal => 96,
         Layout::Kv => 512,
     };
-    assert!(kib < most << 10, "{kib} KiB");
+    assert!(kib < max_mib << 10, "{kib} KiB");
 }
 
 /// Guarantee 26: a second process with a higher owner epoch fences the first, and one with a lower
@@ -70,14 +73,14 @@ pub(crate) async fn memory_behind_many_batches(layout: Layout) {
 pub(crate) async fn a_second_process(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let store = stores::open(layout, dir.path(), 5).await;
-    stores::add(&store, 0).await;
+    stores::add_log(&store, 0).await;
     store.submit(vec![stores::append(0, 0)]).await.unwrap();
-    let said = start("open", layout, dir.path(), 4).line().unwrap();
+    let output = start("open", layout, dir.path(), 4).line().unwrap();
     match layout {
         // The processes share the index, whose lock is checked first.
-        Layout::Journal => assert!(said.contains("in use by another process"), "{said}"),
+        Layout::Journal => assert!(output.contains("in use by another process"), "{output}"),
         Layout::Kv => assert_eq!(
-            said,
+            output,
             "refused fenced by a newer leader epoch or shard owner"
         ),
     }
@@ -87,8 +90,8 @@ pub(crate) async fn a_second_process(layout: Layout) {
         let index = dir.path().join("index");
         fs::rename(&index, dir.path().join("elsewhere")).unwrap();
     }
-    let said = start("open", layout, dir.path(), 6).line().unwrap();
-    assert_eq!(said, "open Some(2)");
+    let output = start("open", layout, dir.path(), 6).line().unwrap();
+    assert_eq!(output, "open Some(2)");
     let late = store.submit(vec![stores::append(0, 2)]).await.unwrap_err();
     let fenced = [StoreError::Fenced, StoreError::Uncertain { fenced: true }];
     assert!(fenced.contains(&late), "{late:?}");
@@ -97,14 +100,14 @@ pub(crate) async fn a_second_process(layout: Layout) {
         let db = dir.path().join("__store/shard-0/kv/sled/db");
         let held = File::open(&db).unwrap();
         held.lock().unwrap();
-        let said = start("open", layout, dir.path(), 7).line().unwrap();
+        let output = start("open", layout, dir.path(), 7).line().unwrap();
         assert!(
-            said.contains("kv/sled: in use by another process"),
-            "{said}"
+            output.contains("kv/sled: in use by another process"),
+            "{output}"
         );
         held.unlock().unwrap();
-        let said = start("open", layout, dir.path(), 8).line().unwrap();
-        assert_eq!(said, "open Some(2)");
+        let output = start("open", layout, dir.path(), 8).line().unwrap();
+        assert_eq!(output, "open Some(2)");
     }
 }
 
@@ -123,7 +126,7 @@ fn contents(dir: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
 pub(crate) async fn a_newer_format(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let store = stores::open(layout, dir.path(), 1).await;
-    stores::add(&store, 0).await;
+    stores::add_log(&store, 0).await;
     store.submit(vec![stores::append(0, 0)]).await.unwrap();
     stores::close(store).await;
     let other = match layout {
@@ -131,10 +134,10 @@ pub(crate) async fn a_newer_format(layout: Layout) {
         Layout::Kv => Layout::Journal,
     };
     let before = contents(&dir.path().join("__store"));
-    let refused = stores::try_open(&stores::store(other, dir.path()), 2).await;
+    let rejected = stores::try_open(&stores::store(other, dir.path()), 2).await;
     assert!(
-        matches!(refused, Err(StoreError::Offline(_))),
-        "{refused:?}"
+        matches!(rejected, Err(StoreError::Offline(_))),
+        "{rejected:?}"
     );
     if layout == Layout::Kv {
         let rounds = dir.path().join("__store/shard-0/kv/rounds");
@@ -144,8 +147,8 @@ pub(crate) async fn a_newer_format(layout: Layout) {
         bytes[8..12].copy_from_slice(&crc.to_be_bytes());
         let ours = fs::read(&rounds).unwrap();
         fs::write(&rounds, &bytes).unwrap();
-        let refused = stores::try_open(&stores::store(layout, dir.path()), 2).await;
-        let text = refused.unwrap_err().to_string();
+        let rejected = stores::try_open(&stores::store(layout, dir.path()), 2).await;
+        let text = rejected.unwrap_err().to_string();
         assert!(text.contains("kv format 2"), "{text}");
         assert_eq!(fs::read(&rounds).unwrap(), bytes);
         fs::write(&rounds, ours).unwrap();
@@ -165,11 +168,11 @@ pub(crate) async fn opening_time(layout: Layout) {
     let clock = Env::real().clock;
     let mib: i64 = full_or(2048, 64);
     let store = stores::open(layout, dir.path(), 1).await;
-    stores::add(&store, 0).await;
+    stores::add_log(&store, 0).await;
     let batch = batch_of(1, 1 << 20, 0, 3);
     for base in 0..mib {
         store
-            .submit(vec![stores::sized(0, base, &batch)])
+            .submit(vec![stores::append_batch(0, base, &batch)])
             .await
             .unwrap();
     }

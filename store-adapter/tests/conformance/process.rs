@@ -13,12 +13,12 @@ use crate::counts;
 use crate::stores::{self, Layout};
 
 /// Environment variable with a child's task: `<work> <layout> <directory> <number>`.
-const VARIABLE: &str = "FENCEPOST_CONFORMANCE_CHILD";
+const CHILD_ENV: &str = "FENCEPOST_CONFORMANCE_CHILD";
 /// The compacted log, which is one of `SINGLE`.
 pub(crate) const COMPACTED: u32 = 0;
 /// Logs that are written individually, and logs that are written together in operation groups.
 pub(crate) const SINGLE: std::ops::Range<u32> = 0..3;
-pub(crate) const TOGETHER: std::ops::Range<u32> = 3..6;
+pub(crate) const GROUPED: std::ops::Range<u32> = 3..6;
 /// Maximum operation groups in flight.
 const IN_FLIGHT: usize = 8;
 
@@ -30,9 +30,9 @@ pub(crate) struct Running {
 
 /// Starts a child that does `work`.
 pub(crate) fn start(work: &str, layout: Layout, dir: &Path, number: u64) -> Running {
-    let told = format!("{work} {} {} {number}", layout.name(), dir.display());
+    let spec = format!("{work} {} {} {number}", layout.name(), dir.display());
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .env(VARIABLE, told)
+        .env(CHILD_ENV, spec)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -63,9 +63,9 @@ impl Running {
     pub(crate) fn kill(mut self) -> Vec<String> {
         self.child.kill().unwrap();
         counts::KILLS.add(1);
-        let said = self.lines.by_ref().map_while(Result::ok).collect();
+        let output = self.lines.by_ref().map_while(Result::ok).collect();
         self.child.wait().unwrap();
-        said
+        output
     }
 }
 
@@ -79,12 +79,12 @@ impl Drop for Running {
 
 /// If this process is a child, runs its task and returns `true`.
 pub(crate) fn run_child() -> bool {
-    let Ok(told) = std::env::var(VARIABLE) else {
+    let Ok(spec) = std::env::var(CHILD_ENV) else {
         return false;
     };
-    let words: Vec<&str> = told.split(' ').collect();
+    let words: Vec<&str> = spec.split(' ').collect();
     let [work, layout, dir, number] = words[..] else {
-        panic!("{told}");
+        panic!("{spec}");
     };
     let (layout, dir) = (Layout::of(layout), Path::new(dir));
     let number: u64 = number.parse().unwrap();
@@ -98,21 +98,21 @@ pub(crate) fn run_child() -> bool {
             "write" => write(layout, dir, number).await,
             "fill" => {
                 let _store = fill(layout, dir, number).await;
-                say("filled");
+                report("filled");
                 std::future::pending::<()>().await;
             }
             "grow" => grow(layout, dir, number).await,
-            "many" => many(layout, dir, number).await,
-            "much" => much(layout, dir, number).await,
-            "open" => say(&opened(layout, dir, number).await),
-            "judge" => say(&judge(layout, dir).await),
+            "many" => measure_open(layout, dir, number).await,
+            "much" => measure_memory(layout, dir, number).await,
+            "open" => report(&open_outcome(layout, dir, number).await),
+            "judge" => report(&inspect(layout, dir).await),
             other => panic!("{other}"),
         }
     });
     true
 }
 
-fn say(line: &str) {
+fn report(line: &str) {
     let mut out = std::io::stdout().lock();
     // A single write ensures that only the last line can be torn.
     out.write_all(format!("{line}\n").as_bytes()).unwrap();
@@ -123,23 +123,25 @@ fn say(line: &str) {
 /// each log after every acknowledgement.
 async fn write(layout: Layout, dir: &Path, instance: u64) {
     let store = stores::open(layout, dir, instance).await;
-    for partition in SINGLE.chain(TOGETHER) {
-        stores::add(&store, partition).await;
+    for partition in SINGLE.chain(GROUPED) {
+        stores::add_log(&store, partition).await;
     }
     let mut random = fastrand::Rng::with_seed(instance);
     let bounds = |partition| store.bounds(stores::log(partition)).unwrap();
-    let mut ends: Vec<i64> = SINGLE.chain(TOGETHER).map(|log| bounds(log).end).collect();
+    let mut ends: Vec<i64> = SINGLE.chain(GROUPED).map(|log| bounds(log).end).collect();
     let mut waiting: std::collections::VecDeque<Commit> = std::collections::VecDeque::new();
     let mut compacting = tokio::spawn(async {});
-    say("ready");
+    report("ready");
     loop {
         if compacting.is_finished() && random.u8(..8) == 0 {
             let (store, end) = (Arc::clone(&store), bounds(COMPACTED).end);
             compacting = tokio::spawn(async move {
                 // The parent checks the result of a failed or partial compaction after the kill.
-                let done = store.rewrite(stores::thirds(COMPACTED, end - 1)).await;
+                let done = store
+                    .rewrite(stores::keep_every_third(COMPACTED, end - 1))
+                    .await;
                 if done.is_ok_and(|done| done.bytes_after < done.bytes_before) {
-                    say("compacted");
+                    report("compacted");
                 }
             });
         }
@@ -150,7 +152,7 @@ async fn write(layout: Layout, dir: &Path, instance: u64) {
                 let end = bounds(partition).end;
                 vec![stores::trim(partition, (end - 20).max(0))]
             }
-            1..=4 => TOGETHER
+            1..=4 => GROUPED
                 .map(|log| stores::append(log, ends[log as usize]))
                 .collect(),
             _ => {
@@ -169,11 +171,11 @@ async fn write(layout: Layout, dir: &Path, instance: u64) {
         {
             commit.await.unwrap();
             // Report all visible offsets, not only those of the awaited commit.
-            let shown = SINGLE.chain(TOGETHER).map(|log| {
+            let shown = SINGLE.chain(GROUPED).map(|log| {
                 let bounds = bounds(log);
                 format!("{} {}", bounds.start, bounds.end)
             });
-            say(&shown.collect::<Vec<_>>().join(" "));
+            report(&shown.collect::<Vec<_>>().join(" "));
         }
     }
 }
@@ -185,7 +187,7 @@ pub(crate) const FILLED: std::ops::Range<i64> = 10..40;
 pub(crate) async fn fill(layout: Layout, dir: &Path, instance: u64) -> Store {
     let store = stores::open(layout, dir, instance).await;
     for partition in SINGLE {
-        stores::add(&store, partition).await;
+        stores::add_log(&store, partition).await;
         for end in 0..FILLED.end {
             let op = stores::append(partition, end);
             store.submit(vec![op]).await.unwrap();
@@ -199,15 +201,15 @@ pub(crate) async fn fill(layout: Layout, dir: &Path, instance: u64) -> Store {
 /// Appends to a log of its own until it is killed.
 async fn grow(layout: Layout, dir: &Path, instance: u64) {
     let store = stores::open(layout, dir, instance).await;
-    stores::add(&store, 9).await;
+    stores::add_log(&store, 9).await;
     for end in store.bounds(stores::log(9)).unwrap().end.. {
         store.submit(vec![stores::append(9, end)]).await.unwrap();
-        say("grown");
+        report("grown");
     }
 }
 
 /// Opens a store with many logs. Prints the log count, time, file descriptors and memory.
-async fn many(layout: Layout, dir: &Path, instance: u64) {
+async fn measure_open(layout: Layout, dir: &Path, instance: u64) {
     let clock = store_adapter::runtime::Env::real().clock;
     let began = clock.monotonic();
     let store = stores::open(layout, dir, instance).await;
@@ -215,29 +217,29 @@ async fn many(layout: Layout, dir: &Path, instance: u64) {
     let logs = store.list().await.unwrap().len();
     let handles = std::fs::read_dir("/proc/self/fd").unwrap().count();
     let kib = resident_kib();
-    say(&format!("{logs} {} {handles} {kib}", took.as_millis()));
+    report(&format!("{logs} {} {handles} {kib}", took.as_millis()));
     stores::close(store).await;
 }
 
 /// Writes and reads `mib` MiB, then prints the resident memory.
-async fn much(layout: Layout, dir: &Path, mib: u64) {
+async fn measure_memory(layout: Layout, dir: &Path, mib: u64) {
     let store = stores::open(layout, dir, 1).await;
-    stores::add(&store, 0).await;
+    stores::add_log(&store, 0).await;
     let batch = batch_of(1, 64 << 10, 0, 3);
     let mib = i64::try_from(mib).unwrap();
     for base in (0..mib).map(|mib| mib * 16) {
         let commits = (base..base + 16).map(|base| {
-            let op = stores::sized(0, base, &batch);
+            let op = stores::append_batch(0, base, &batch);
             store.submit(vec![op])
         });
-        stores::done(commits.collect()).await;
+        stores::await_all(commits.collect()).await;
     }
     let mut next = 0;
     while next < mib * 16 {
         let read = store.read(stores::log(0), next, 1 << 20, i64::MAX).await;
         next = read.unwrap().last().unwrap().last_offset + 1;
     }
-    say(&resident_kib());
+    report(&resident_kib());
     stores::close(store).await;
 }
 
@@ -250,7 +252,7 @@ fn resident_kib() -> String {
 }
 
 /// Opens the shard and describes the outcome.
-async fn opened(layout: Layout, dir: &Path, instance: u64) -> String {
+async fn open_outcome(layout: Layout, dir: &Path, instance: u64) -> String {
     let store = stores::store(layout, dir);
     match stores::try_open(&store, instance).await {
         Ok(_) => {
@@ -263,22 +265,22 @@ async fn opened(layout: Layout, dir: &Path, instance: u64) -> String {
 }
 
 /// Opens a possibly corrupt store. Returns the bounds of each log, or the error.
-async fn judge(layout: Layout, dir: &Path) -> String {
+async fn inspect(layout: Layout, dir: &Path) -> String {
     let store = stores::store(layout, dir);
     if let Err(error) = stores::try_open(&store, 1000).await {
-        return refused(&error);
+        return describe_error(&error);
     }
-    let mut said = Vec::new();
+    let mut output = Vec::new();
     for partition in SINGLE {
         match stores::check(&store, partition).await {
-            Ok(bounds) => said.push(format!("{} {}", bounds.start, bounds.end)),
-            Err(error) => return refused(&error),
+            Ok(bounds) => output.push(format!("{} {}", bounds.start, bounds.end)),
+            Err(error) => return describe_error(&error),
         }
     }
-    said.join(" ")
+    output.join(" ")
 }
 
-fn refused(error: &StoreError) -> String {
+fn describe_error(error: &StoreError) -> String {
     match error {
         StoreError::Corrupt { path, why } => format!("corrupt {path} {why}"),
         other => format!("other {other}"),
@@ -286,10 +288,10 @@ fn refused(error: &StoreError) -> String {
 }
 
 /// Polls a condition, and panics after two minutes.
-pub(crate) async fn eventually(what: &str, mut is: impl FnMut() -> bool) {
+pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let clock = store_adapter::runtime::Env::real().clock;
     let until = clock.monotonic() + Duration::from_mins(2);
-    while !is() {
+    while !condition() {
         assert!(clock.monotonic() < until, "{what} does not come");
         clock.sleep(Duration::from_millis(20)).await;
     }

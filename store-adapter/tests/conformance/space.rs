@@ -22,8 +22,8 @@ pub(crate) async fn space(layout: Layout) {
     let volume = Arc::new(PosixVolume::open(dir.path()).unwrap());
     let store = stores::store_on(layout, volume, dir.path(), &counters);
     stores::try_open(&store, 1).await.unwrap();
-    stores::add(&store, 0).await;
-    stores::add(&store, 1).await;
+    stores::add_log(&store, 0).await;
+    stores::add_log(&store, 1).await;
     store.submit(vec![stores::append(1, 0)]).await.unwrap();
     let live_mib = full_or(256, 48);
     let live = live_mib << 20;
@@ -34,19 +34,19 @@ pub(crate) async fn space(layout: Layout) {
     let mut write = async || {
         for _ in 0..batches / 64 {
             let commits = (end..end + 8).map(|base| {
-                let op = stores::sized(0, base, &batch);
+                let op = stores::append_batch(0, base, &batch);
                 store.submit(vec![op])
             });
-            stores::done(commits.collect()).await;
+            stores::await_all(commits.collect()).await;
             end += 8;
             let start = (end - batches).max(0);
             store.submit(vec![stores::trim(0, start)]).await.unwrap();
         }
         stores::disk_bytes(dir.path())
     };
-    let mut most = 0;
+    let mut peak = 0;
     for _ in 0..64 {
-        most = most.max(write().await);
+        peak = peak.max(write().await);
     }
     let (segment, times_10) = match layout {
         Layout::Journal => (SEGMENT_BYTES, 20),
@@ -68,7 +68,7 @@ pub(crate) async fn space(layout: Layout) {
         "19 {}: {live_mib} MiB live of 8 times that: at most {} MiB on the disk, in the end {} of \
          {} allowed",
         layout.name(),
-        most >> 20,
+        peak >> 20,
         left >> 20,
         allowed >> 20
     );
@@ -86,9 +86,9 @@ async fn delete(layout: Layout, dir: &Path, store: Arc<dyn LogStore>) {
     assert_eq!(store.bounds(stores::log(0)), None);
     if layout == Layout::Journal {
         // sled is exempt: it reuses free space, and can shrink its file only at the end.
-        let most = 4 * SEGMENT_BYTES;
+        let max_bytes = 4 * SEGMENT_BYTES;
         eventually("the space of what was deleted", || {
-            stores::disk_bytes(&dir.join("__store")) <= most
+            stores::disk_bytes(&dir.join("__store")) <= max_bytes
         })
         .await;
     }

@@ -41,7 +41,7 @@ async fn run(layout: Layout, bytes: usize, appends: u32) -> (f64, f64) {
     let store = stores::store_on(layout, volume, dir.path(), &counters);
     stores::try_open(&store, 1).await.unwrap();
     for log in 0..LOGS {
-        stores::add(&store, log).await;
+        stores::add_log(&store, log).await;
     }
     let batch = batch_of(1, bytes, 0, 5);
     let clock = Env::real().clock;
@@ -53,9 +53,9 @@ async fn run(layout: Layout, bytes: usize, appends: u32) -> (f64, f64) {
             let log = n % LOGS;
             let end = ends[log as usize];
             ends[log as usize] += 1;
-            store.submit(vec![stores::sized(log, end, &batch)])
+            store.submit(vec![stores::append_batch(log, end, &batch)])
         });
-        stores::done(commits.collect()).await;
+        stores::await_all(commits.collect()).await;
     }
     let took = clock.monotonic().saturating_sub(began).as_secs_f64();
     let written = counters.bytes.load(Ordering::Relaxed) - before;

@@ -117,7 +117,7 @@ pub(crate) fn log(partition: u32) -> LogId {
     }
 }
 
-pub(crate) async fn add(store: &Arc<dyn LogStore>, partition: u32) {
+pub(crate) async fn add_log(store: &Arc<dyn LogStore>, partition: u32) {
     store.create(log(partition), "orders", SHARD).await.unwrap();
     store.acquire(log(partition), EPOCH).await.unwrap();
 }
@@ -136,10 +136,10 @@ pub(crate) fn batch_at(partition: u32, offset: i64) -> Batch {
 }
 
 pub(crate) fn append(partition: u32, offset: i64) -> Op {
-    sized(partition, offset, &batch_at(partition, offset))
+    append_batch(partition, offset, &batch_at(partition, offset))
 }
 
-pub(crate) fn sized(partition: u32, offset: i64, batch: &Batch) -> Op {
+pub(crate) fn append_batch(partition: u32, offset: i64, batch: &Batch) -> Op {
     Op::Append(Append {
         log: log(partition),
         epoch: EPOCH,
@@ -157,7 +157,7 @@ pub(crate) fn trim(partition: u32, start: i64) -> Op {
     }
 }
 
-pub(crate) async fn done(commits: Vec<Commit>) {
+pub(crate) async fn await_all(commits: Vec<Commit>) {
     for commit in commits {
         commit.await.unwrap();
     }
@@ -201,15 +201,15 @@ pub(crate) async fn check(store: &Arc<dyn LogStore>, partition: u32) -> Result<B
 
 /// Keeps every third batch.
 #[derive(Debug)]
-struct Thirds;
+struct KeepEveryThird;
 
-impl Thirds {
+impl KeepEveryThird {
     fn keeps(offset: i64) -> bool {
         offset % 3 == 0
     }
 }
 
-impl CompactionFilter for Thirds {
+impl CompactionFilter for KeepEveryThird {
     fn sift(&self, batch: &StoredBatch) -> Retained {
         if Self::keeps(batch.base_offset) {
             Retained::Whole
@@ -220,26 +220,26 @@ impl CompactionFilter for Thirds {
 }
 
 /// A compaction request that keeps every third batch below `upto`.
-pub(crate) fn thirds(partition: u32, upto: i64) -> Rewrite {
+pub(crate) fn keep_every_third(partition: u32, upto: i64) -> Rewrite {
     Rewrite {
         log: log(partition),
         epoch: EPOCH,
         upto,
         seal: true,
-        sieve: Arc::new(Thirds),
+        sieve: Arc::new(KeepEveryThird),
         bytes_per_second: None,
     }
 }
 
-/// Like [`check`], for a log that [`thirds`] may have partly compacted. Retained batches must be
-/// present, the others intact or removed, and every offset covered by a batch. Also returns the
-/// number of removed batches.
-pub(crate) async fn check_thirds(
+/// Like [`check`], for a log that [`keep_every_third`] may have partly compacted. Retained batches
+/// must be present, the others intact or removed, and every offset covered by a batch. Also returns
+/// the number of removed batches.
+pub(crate) async fn check_compacted(
     store: &Arc<dyn LogStore>,
     partition: u32,
 ) -> Result<(Bounds, usize), StoreError> {
     let bounds = store.bounds(log(partition)).ok_or(StoreError::NotFound)?;
-    let (mut next, mut there) = (bounds.start, BTreeSet::new());
+    let (mut next, mut present) = (bounds.start, BTreeSet::new());
     for stored in read_all(store, partition).await? {
         assert!(stored.last_offset >= next, "{next} of log {partition}");
         next = stored.last_offset + 1;
@@ -253,18 +253,18 @@ pub(crate) async fn check_thirds(
             stored.bytes == sent,
             "another batch at {offset} of log {partition}"
         );
-        there.insert(offset);
+        present.insert(offset);
     }
     assert_eq!(next, bounds.end);
-    let gone: Vec<i64> = (bounds.start..bounds.end)
-        .filter(|offset| !there.contains(offset))
+    let removed: Vec<i64> = (bounds.start..bounds.end)
+        .filter(|offset| !present.contains(offset))
         .collect();
     // The last batch of a log is always kept, whatever the filter decides.
-    let wrong = gone
+    let wrong = removed
         .iter()
-        .find(|offset| Thirds::keeps(**offset) || **offset == bounds.end - 1);
+        .find(|offset| KeepEveryThird::keeps(**offset) || **offset == bounds.end - 1);
     assert_eq!(wrong, None, "gone from log {partition}, {bounds:?}");
-    Ok((bounds, gone.len()))
+    Ok((bounds, removed.len()))
 }
 
 /// Every file below `dir`, in order.

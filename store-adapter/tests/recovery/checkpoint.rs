@@ -11,9 +11,10 @@ use store_adapter::store::LogStore;
 use store_adapter::volume::VolumePath;
 use store_adapter::volume::memory::MemoryVolume;
 
-use crate::sift::{BATCHES, every, fill};
+use crate::compaction::{BATCHES, fill, keep_every};
 use crate::support::{
-    EPOCH, SHARD, add, config, files, io, log, open, read_all, store_on, submit_sized, tree,
+    EPOCH, SHARD, add_log, config, files, io, log, open, read_all, store_on, submit_sized,
+    volume_from,
 };
 
 /// Where the header of a file ends.
@@ -32,7 +33,7 @@ pub(crate) fn newest(files: &[(VolumePath, Vec<u8>)]) -> (usize, u64) {
 }
 
 /// Returns the frame positions and the end position of the commit that starts at `at`.
-fn round(file: &[u8], mut at: usize) -> (Vec<usize>, usize) {
+fn commit_frames(file: &[u8], mut at: usize) -> (Vec<usize>, usize) {
     let mut frames = Vec::new();
     loop {
         frames.push(at);
@@ -47,18 +48,18 @@ fn round(file: &[u8], mut at: usize) -> (Vec<usize>, usize) {
 
 /// Byte ranges of a file's two checkpoints.
 pub(crate) fn checkpoints(file: &[u8]) -> [Range<usize>; 2] {
-    let (_, first) = round(file, HEADER);
-    let (_, second) = round(file, first);
+    let (_, first) = commit_frames(file, HEADER);
+    let (_, second) = commit_frames(file, first);
     [HEADER..first, first..second]
 }
 
 /// Rewritten files have no checkpoint, so the newest file holds two copies.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flipped_bit_in_a_checkpoint_takes_nothing() {
+async fn flipped_bit_in_a_checkpoint_loses_nothing() {
     let volume = MemoryVolume::new();
     let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
     fill(&store).await;
-    store.rewrite(every(4, EPOCH, true)).await.unwrap();
+    store.rewrite(keep_every(4, EPOCH, true)).await.unwrap();
     for end in BATCHES..BATCHES + 3 {
         submit_sized(&store, 0, end, 1, 300).await.unwrap();
     }
@@ -71,10 +72,10 @@ async fn a_flipped_bit_in_a_checkpoint_takes_nothing() {
     let [first, second] = checkpoints(&found[newest].1);
     assert!(first.len() > 200, "{first:?}");
     for at in first.chain(second) {
-        let mut damaged = found.clone();
-        damaged[newest].1[at] ^= 1 << (at % 8);
-        let path = damaged[newest].0.to_string();
-        let volume = tree(&damaged).await;
+        let mut corrupted = found.clone();
+        corrupted[newest].1[at] ^= 1 << (at % 8);
+        let path = corrupted[newest].0.to_string();
+        let volume = volume_from(&corrupted).await;
         let counters = Arc::new(JournalCounters::default());
         let config = JournalConfig {
             counters: Arc::clone(&counters),
@@ -83,9 +84,9 @@ async fn a_flipped_bit_in_a_checkpoint_takes_nothing() {
         let (on, index) = (Arc::new(volume.clone()), Arc::new(MemoryIndex::new()));
         let read = io(async move { OfflineShard::read(on, SHARD).await });
         let read = read.await.unwrap();
-        let named: Vec<_> = read.files().filter(|file| file.damaged).collect();
-        assert_eq!(named.len(), 1, "byte {at}");
-        assert_eq!(named[0].path, path, "byte {at}");
+        let reported: Vec<_> = read.files().filter(|file| file.damaged).collect();
+        assert_eq!(reported.len(), 1, "byte {at}");
+        assert_eq!(reported[0].path, path, "byte {at}");
         let opened = JournalStore::new(Env::real(), Arc::new(volume.clone()), index, config);
         assert_eq!(open(&opened, 2).await.unwrap().damaged, [], "byte {at}");
         for (partition, expected) in (0..).zip(&expected) {
@@ -99,7 +100,7 @@ async fn a_flipped_bit_in_a_checkpoint_takes_nothing() {
 /// A checkpoint that lacks one of its parts must be ignored. Otherwise the logs in that part would
 /// appear deleted.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_catalogue_without_one_of_its_parts_is_replayed_from_before() {
+async fn incomplete_checkpoint_falls_back_to_earlier_files() {
     let volume = MemoryVolume::new();
     let large = || {
         let config = JournalConfig {
@@ -111,7 +112,7 @@ async fn a_catalogue_without_one_of_its_parts_is_replayed_from_before() {
     };
     let store = large();
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     // This live batch keeps the first file, which records the log creations, from being deleted.
     submit_sized(&store, 0, 0, 1, 300).await.unwrap();
     for partition in 1..LOGS {
@@ -128,17 +129,20 @@ async fn a_catalogue_without_one_of_its_parts_is_replayed_from_before() {
     let second_owner = |(path, _): &(VolumePath, _)| path.as_str().ends_with("/1.2-0.log");
     let at = found.iter().position(second_owner).unwrap();
     let file = &found[at].1;
-    let (first, behind) = round(file, HEADER);
-    let (second, _) = round(file, behind);
+    let (first, first_end) = commit_frames(file, HEADER);
+    let (second, _) = commit_frames(file, first_end);
     // Two parts and the commit frame.
     assert_eq!((first.len(), second.len()), (3, 3));
     let all = usize::try_from(LOGS).unwrap();
     for frame in 0..3 {
-        let mut damaged = found.clone();
+        let mut corrupted = found.clone();
         for copy in [&first, &second] {
-            damaged[at].1[copy[frame] + 20] ^= 1;
+            corrupted[at].1[copy[frame] + 20] ^= 1;
         }
-        let opened = store_on(&tree(&damaged).await, &Arc::new(MemoryIndex::new()));
+        let opened = store_on(
+            &volume_from(&corrupted).await,
+            &Arc::new(MemoryIndex::new()),
+        );
         let info = open(&opened, 3).await.unwrap();
         assert_eq!(opened.list().await.unwrap().len(), all, "frame {frame}");
         // Without the commit frames, recovery cannot know what else was lost.

@@ -12,7 +12,7 @@ use store_adapter::runtime::Env;
 use store_adapter::store::{LogStore, Op};
 use store_adapter::volume::memory::MemoryVolume;
 
-use crate::support::{EPOCH, add, config, files, log, open, submit, submit_sized};
+use crate::support::{EPOCH, add_log, config, files, log, open, submit, submit_sized};
 
 /// Contents of the first two files of a shard's first owner.
 type Pair = [Vec<u8>; 2];
@@ -39,8 +39,8 @@ async fn open_file(batches: i64, trim: bool, delete: bool) -> Pair {
     let volume = MemoryVolume::new();
     let store = store(&volume, config());
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
-    add(&store, 1).await;
+    add_log(&store, 0).await;
+    add_log(&store, 1).await;
     for end in 0..batches {
         submit(&store, 0, end, 1).await.unwrap();
         submit_sized(&store, 1, end, 2, 80).await.unwrap();
@@ -59,8 +59,8 @@ async fn open_file(batches: i64, trim: bool, delete: bool) -> Pair {
     pair(&volume).await
 }
 
-/// A closed file and its successor. With `anew`, the first is rewritten after a trim.
-async fn closed_file(anew: bool) -> Pair {
+/// A closed file and its successor. With `rewritten`, the first is rewritten after a trim.
+async fn closed_file(rewritten: bool) -> Pair {
     let volume = MemoryVolume::new();
     let counters = Arc::new(JournalCounters::default());
     let config = JournalConfig {
@@ -70,8 +70,8 @@ async fn closed_file(anew: bool) -> Pair {
     };
     let store = store(&volume, config);
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
-    add(&store, 1).await;
+    add_log(&store, 0).await;
+    add_log(&store, 1).await;
     submit(&store, 1, 0, 2).await.unwrap();
     let end = 14;
     for end in 0..end {
@@ -81,7 +81,7 @@ async fn closed_file(anew: bool) -> Pair {
     while !pair(&volume).await[0].ends_with(b"FPFOOT02") {
         tokio::task::yield_now().await;
     }
-    if anew {
+    if rewritten {
         let trim = Op::Trim {
             log: log(0),
             epoch: EPOCH,
@@ -95,9 +95,9 @@ async fn closed_file(anew: bool) -> Pair {
     pair(&volume).await
 }
 
-fn input(mend: bool, [first, second]: &Pair) -> Vec<u8> {
+fn input(fix_checksums: bool, [first, second]: &Pair) -> Vec<u8> {
     let len = u16::try_from(first.len()).unwrap().to_be_bytes();
-    [&[u8::from(mend)][..], &len, first, second].concat()
+    [&[u8::from(fix_checksums)][..], &len, first, second].concat()
 }
 
 async fn seeds() -> BTreeMap<&'static str, Vec<u8>> {
@@ -105,7 +105,7 @@ async fn seeds() -> BTreeMap<&'static str, Vec<u8>> {
     let trimmed = open_file(4, true, false).await;
     let deleted = open_file(4, true, true).await;
     let rolled = closed_file(false).await;
-    let anew = closed_file(true).await;
+    let rewritten = closed_file(true).await;
     let [first, second] = rolled.clone();
     let torn = [small[0][..small[0].len() - 9].to_vec(), Vec::new()];
     BTreeMap::from([
@@ -118,7 +118,7 @@ async fn seeds() -> BTreeMap<&'static str, Vec<u8>> {
         ("deleted-mended", input(true, &deleted)),
         ("rolled", input(false, &rolled)),
         ("rolled-mended", input(true, &rolled)),
-        ("anew-mended", input(true, &anew)),
+        ("anew-mended", input(true, &rewritten)),
         ("first-missing", input(true, &[Vec::new(), second])),
         ("second-missing", input(true, &[first, Vec::new()])),
         (
@@ -129,7 +129,7 @@ async fn seeds() -> BTreeMap<&'static str, Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_corpus_is_what_the_store_writes() {
+async fn corpus_matches_the_current_journal_format() {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/corpus/journal");
     let update = std::env::var_os("UPDATE_CORPUS").is_some();
     for (name, bytes) in seeds().await {

@@ -11,7 +11,7 @@ use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::store::{LogStore, Op, StoreError};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOutcome};
 
-use crate::support::{EPOCH, SHARD, config, log, open, read_all, store_on, submit_sized, tell};
+use crate::support::{EPOCH, SHARD, config, log, open, read_all, report, store_on, submit_sized};
 
 const FAULTS: [StepFault; 4] = [
     StepFault::Io,
@@ -24,13 +24,13 @@ const BATCHES: i64 = 16;
 
 /// Fails one step.
 #[derive(Debug)]
-struct Once {
+struct FailOnce {
     left: AtomicU64,
     outcome: StepOutcome,
     failed: Mutex<Option<Step>>,
 }
 
-impl StepHook for Once {
+impl StepHook for FailOnce {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let mut outcome = StepOutcome::Proceed;
         if self.left.fetch_sub(1, Ordering::SeqCst) == 0 {
@@ -49,26 +49,26 @@ struct Broker {
 }
 
 impl Broker {
-    fn tried(&mut self, error: &StoreError) {
+    fn count_retry(&mut self, error: &StoreError) {
         self.tries += 1;
         assert!(self.tries < 50, "it does not go on: {error:?}");
     }
 
     async fn open(&mut self) {
         while let Err(error) = open(&self.store, self.instance).await {
-            self.tried(&error);
+            self.count_retry(&error);
             self.instance += 1;
         }
     }
 
     /// Retries `work` until it succeeds, reopening the shard if it went offline.
-    async fn until<T>(&mut self, work: impl AsyncFn(&JournalStore) -> Result<T, StoreError>) -> T {
+    async fn retry<T>(&mut self, work: impl AsyncFn(&JournalStore) -> Result<T, StoreError>) -> T {
         loop {
             let error = match work(&self.store).await {
                 Ok(done) => return done,
                 Err(error) => error,
             };
-            self.tried(&error);
+            self.count_retry(&error);
             match error {
                 StoreError::Offline(_) | StoreError::Corrupt { .. } | StoreError::Fenced => {
                     self.instance += 1;
@@ -90,7 +90,7 @@ impl Broker {
                 match self.store.acquire(log(partition), EPOCH).await {
                     Ok(state) => break state,
                     Err(error) => {
-                        self.tried(&error);
+                        self.count_retry(&error);
                         if matches!(error, StoreError::Offline(_)) {
                             self.instance += 1;
                             self.open().await;
@@ -102,7 +102,7 @@ impl Broker {
                 return;
             }
             assert_eq!(state.bounds.end, end);
-            self.tried(&sent.unwrap_err());
+            self.count_retry(&sent.unwrap_err());
         }
     }
 }
@@ -121,9 +121,9 @@ const EACH: i64 = 3;
 /// Fails step number `steps` while a trim and a topic deletion cause files to be unlinked and
 /// rewritten. Returns whether that step was reached.
 #[allow(clippy::too_many_lines, reason = "one story")]
-async fn give_back(steps: u64, outcome: StepOutcome) -> bool {
+async fn reclaim_with_fault(steps: u64, outcome: StepOutcome) -> bool {
     let volume = MemoryVolume::new();
-    let hook = Arc::new(Once {
+    let hook = Arc::new(FailOnce {
         // Armed later, just before the trim.
         left: AtomicU64::new(u64::MAX),
         outcome,
@@ -156,7 +156,7 @@ async fn give_back(steps: u64, outcome: StepOutcome) -> bool {
     }
     hook.left.store(steps, Ordering::SeqCst);
     broker
-        .until(async |store| {
+        .retry(async |store| {
             let trim = Op::Trim {
                 log: log(0),
                 epoch: EPOCH,
@@ -166,7 +166,7 @@ async fn give_back(steps: u64, outcome: StepOutcome) -> bool {
         })
         .await;
     broker
-        .until(async |store| store.delete(OTHER.topic).await)
+        .retry(async |store| store.delete(OTHER.topic).await)
         .await;
     // All closed files but the last hold only the slow log. A fault may prevent their rewrite.
     let failed = || hook.failed.lock().is_some();
@@ -177,28 +177,28 @@ async fn give_back(steps: u64, outcome: StepOutcome) -> bool {
     broker.store.close().await.ok();
     let (failed, end) = (hook.failed.lock().clone(), FAST + 1);
     for instance in [100, 101] {
-        let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-        let info = open(&taker, instance).await.unwrap();
+        let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+        let info = open(&new_owner, instance).await.unwrap();
         assert_eq!(info.damaged, [], "{failed:?} {outcome:?}");
-        assert_eq!(taker.bounds(OTHER), None, "{failed:?} {outcome:?}");
-        let bounds = taker.bounds(log(0)).unwrap();
+        assert_eq!(new_owner.bounds(OTHER), None, "{failed:?} {outcome:?}");
+        let bounds = new_owner.bounds(log(0)).unwrap();
         assert_eq!(
             (bounds.start, bounds.end),
             (FAST - 1, end),
             "{failed:?} {outcome:?}"
         );
         for (partition, count) in [(0, 2), (1, usize::try_from(FAST / EACH).unwrap())] {
-            let all = read_all(&taker, partition).await.unwrap();
+            let all = read_all(&new_owner, partition).await.unwrap();
             assert_eq!(all.len(), count, "{failed:?} {outcome:?}");
         }
-        taker.close().await.unwrap();
+        new_owner.close().await.unwrap();
         volume.power_cut(steps);
     }
     failed.is_some()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_step_of_giving_space_back_fails_once_and_nothing_is_lost() {
+async fn fault_at_any_step_of_reclaiming_space_loses_nothing() {
     let mut failures = 0_usize;
     for steps in 0.. {
         let outcomes = FAULTS
@@ -206,21 +206,21 @@ async fn every_step_of_giving_space_back_fails_once_and_nothing_is_lost() {
             .flat_map(|fault| [StepOutcome::Fail(fault), StepOutcome::FailAfter(fault)]);
         let late = [StepOutcome::Late(StepFault::Io)];
         let runs = outcomes.chain(late);
-        let runs = runs.map(|outcome| give_back(steps, outcome));
+        let runs = runs.map(|outcome| reclaim_with_fault(steps, outcome));
         let failed = futures_util::future::join_all(runs).await;
         failures += failed.iter().filter(|failed| **failed).count();
         if !failed.contains(&true) {
             break;
         }
     }
-    tell(&format!("{failures} steps of a journal failed"));
+    report(&format!("{failures} steps of a journal failed"));
     assert!(failures > 150, "{failures}");
 }
 
 /// Runs the workload with a fault at step number `steps`. Returns whether that step was reached.
 async fn run(steps: u64, outcome: StepOutcome) -> bool {
     let volume = MemoryVolume::new();
-    let hook = Arc::new(Once {
+    let hook = Arc::new(FailOnce {
         left: AtomicU64::new(steps),
         outcome,
         failed: Mutex::default(),
@@ -241,10 +241,10 @@ async fn run(steps: u64, outcome: StepOutcome) -> bool {
     broker.open().await;
     for partition in 0..2 {
         broker
-            .until(async |store| store.create(log(partition), "orders", SHARD).await)
+            .retry(async |store| store.create(log(partition), "orders", SHARD).await)
             .await;
         broker
-            .until(async |store| store.acquire(log(partition), EPOCH).await)
+            .retry(async |store| store.acquire(log(partition), EPOCH).await)
             .await;
     }
     for end in 0..BATCHES {
@@ -254,7 +254,7 @@ async fn run(steps: u64, outcome: StepOutcome) -> bool {
         }
     }
     broker
-        .until(async |store| {
+        .retry(async |store| {
             let trim = Op::Trim {
                 log: log(0),
                 epoch: EPOCH,
@@ -266,29 +266,29 @@ async fn run(steps: u64, outcome: StepOutcome) -> bool {
     let read = [2, 4];
     for (partition, count) in (0..).zip(read) {
         let all = broker
-            .until(async |store| read_all(store, partition).await)
+            .retry(async |store| read_all(store, partition).await)
             .await;
         assert_eq!(all.len(), count, "step {steps}, {outcome:?}");
     }
     // A failed close is equivalent to a kill.
     broker.store.close().await.ok();
     for instance in [100, 101] {
-        let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-        let info = open(&taker, instance).await.unwrap();
+        let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+        let info = open(&new_owner, instance).await.unwrap();
         let failed = hook.failed.lock().clone();
         assert_eq!(info.damaged, [], "{failed:?} {outcome:?}");
         for (partition, count) in (0..).zip(read) {
-            let all = read_all(&taker, partition).await.unwrap();
+            let all = read_all(&new_owner, partition).await.unwrap();
             assert_eq!(all.len(), count, "{failed:?} {outcome:?}");
         }
-        taker.acquire(log(0), LeaderEpoch(2)).await.unwrap();
+        new_owner.acquire(log(0), LeaderEpoch(2)).await.unwrap();
         volume.power_cut(steps);
     }
     hook.failed.lock().is_some()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_step_fails_once_and_nothing_acknowledged_is_lost() {
+async fn fault_at_any_step_loses_no_acknowledged_data() {
     let mut failures = 0_usize;
     for steps in 0.. {
         let outcomes = FAULTS
@@ -296,12 +296,12 @@ async fn every_step_fails_once_and_nothing_acknowledged_is_lost() {
             .flat_map(|fault| [StepOutcome::Fail(fault), StepOutcome::FailAfter(fault)]);
         let runs = outcomes.map(|outcome| run(steps, outcome));
         let failed = futures_util::future::join_all(runs).await;
-        let came = failed.contains(&true);
+        let injected = failed.contains(&true);
         failures += failed.iter().filter(|failed| **failed).count();
-        if !came {
+        if !injected {
             break;
         }
     }
-    tell(&format!("{failures} steps of a journal failed"));
+    report(&format!("{failures} steps of a journal failed"));
     assert!(failures > 500, "{failures}");
 }

@@ -13,7 +13,7 @@ use store_adapter::volume::{Reserve, SpaceWatch, Volume};
 use tokio::sync::Notify;
 
 use crate::support::{
-    EPOCH, SHARD, add, files, log, open, read_all, store_on, submit, submit_sized,
+    EPOCH, SHARD, add_log, files, log, open, read_all, store_on, submit, submit_sized,
 };
 
 /// Injects faults and delays into operations on journal files.
@@ -26,8 +26,8 @@ struct Faults {
     /// Whether the next sync blocks and then fails.
     hold_sync: AtomicBool,
     /// Notified when a claim check or sync blocks.
-    waits: Notify,
-    go_on: Arc<Notify>,
+    blocked: Notify,
+    resume: Arc<Notify>,
 }
 
 impl Faults {
@@ -40,18 +40,18 @@ impl StepHook for Faults {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let current = step.path.file_name() == "current.json" && step.op == StepOp::Read;
         if current && self.hold_checks.swap(false, Ordering::SeqCst) {
-            self.waits.notify_one();
-            let go_on = Arc::clone(&self.go_on);
+            self.blocked.notify_one();
+            let resume = Arc::clone(&self.resume);
             return Box::pin(async move {
-                go_on.notified().await;
+                resume.notified().await;
                 StepOutcome::Proceed
             });
         }
         if step.op == StepOp::SyncData && self.hold_sync.swap(false, Ordering::SeqCst) {
-            self.waits.notify_one();
-            let go_on = Arc::clone(&self.go_on);
+            self.blocked.notify_one();
+            let resume = Arc::clone(&self.resume);
             return Box::pin(async move {
-                go_on.notified().await;
+                resume.notified().await;
                 StepOutcome::Fail(StepFault::Io)
             });
         }
@@ -66,7 +66,7 @@ impl StepHook for Faults {
     }
 }
 
-fn empty() -> Arc<MemoryIndex> {
+fn empty_index() -> Arc<MemoryIndex> {
     Arc::default()
 }
 
@@ -75,14 +75,14 @@ async fn faulty() -> (MemoryVolume, Arc<Faults>, JournalStore) {
     let volume = MemoryVolume::new();
     let faults = Arc::new(Faults::default());
     let mount = volume.mount(Arc::clone(&faults) as Arc<dyn StepHook>, None);
-    let store = store_on(&mount, &empty());
+    let store = store_on(&mount, &empty_index());
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     (volume, faults, store)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_sync_is_uncertain_and_the_journal_goes_on_in_a_new_file() {
+async fn failed_sync_is_uncertain_and_rolls_the_journal_file() {
     let (volume, faults, store) = faulty().await;
     submit(&store, 0, 0, 1).await.unwrap();
     let steps = [
@@ -115,27 +115,27 @@ async fn a_failed_sync_is_uncertain_and_the_journal_goes_on_in_a_new_file() {
     );
     // Neither a restart nor a power cut restores a failed commit.
     for seed in 0..5 {
-        let taker = store_on(&volume, &empty());
-        let info = open(&taker, 2 + seed).await.unwrap();
+        let new_owner = store_on(&volume, &empty_index());
+        let info = open(&new_owner, 2 + seed).await.unwrap();
         assert_eq!(info.damaged, []);
-        assert_eq!(read_all(&taker, 0).await.unwrap(), expected);
+        assert_eq!(read_all(&new_owner, 0).await.unwrap(), expected);
         volume.power_cut(seed);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_queued_behind_a_failed_round_fail_too() {
+async fn groups_queued_after_a_failed_commit_fail_too() {
     let (_, faults, store) = faulty().await;
-    add(&store, 1).await;
+    add_log(&store, 1).await;
     // The first commit blocks at its claim check, so the others queue up after it.
     faults.hold_checks.store(true, Ordering::SeqCst);
     let first = submit(&store, 0, 0, 1);
-    faults.waits.notified().await;
+    faults.blocked.notified().await;
     faults.next(StepOp::SyncData, StepOutcome::Fail(StepFault::Io));
-    let behind: Vec<_> = (1..4).map(|end| submit(&store, 0, end, 1)).collect();
-    faults.go_on.notify_one();
+    let queued: Vec<_> = (1..4).map(|end| submit(&store, 0, end, 1)).collect();
+    faults.resume.notify_one();
     first.await.unwrap();
-    for commit in behind {
+    for commit in queued {
         commit.await.unwrap_err();
     }
     assert_eq!(store.bounds(log(0)).unwrap().end, 1);
@@ -144,7 +144,7 @@ async fn groups_queued_behind_a_failed_round_fail_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shard_whose_file_cannot_be_left_is_offline_until_it_is_opened_again() {
+async fn failed_roll_takes_the_shard_offline_until_reopened() {
     let (volume, faults, store) = faulty().await;
     submit(&store, 0, 0, 1).await.unwrap();
     faults.next(StepOp::SyncData, StepOutcome::Fail(StepFault::Io));
@@ -160,17 +160,17 @@ async fn a_shard_whose_file_cannot_be_left_is_offline_until_it_is_opened_again()
     submit(&store, 0, 1, 2).await.unwrap();
     let expected = read_all(&store, 0).await.unwrap();
     volume.power_cut(3);
-    let taker = store_on(&volume, &empty());
-    open(&taker, 2).await.unwrap();
-    assert_eq!(read_all(&taker, 0).await.unwrap(), expected);
+    let new_owner = store_on(&volume, &empty_index());
+    open(&new_owner, 2).await.unwrap();
+    assert_eq!(read_all(&new_owner, 0).await.unwrap(), expected);
 }
 
 /// The next file's header records where the file with the failed commit ends. That file must be
 /// kept even when it has no live data.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shard_opened_again_by_its_process_keeps_what_tells_how_long_a_file_is() {
+async fn reopened_shard_keeps_the_header_that_excludes_a_failed_commit() {
     let (volume, faults, store) = faulty().await;
-    add(&store, 1).await;
+    add_log(&store, 1).await;
     // Nearly all of the file is live, so it is not rewritten.
     submit_sized(&store, 0, 0, 1, 100_000).await.unwrap();
     faults.next(StepOp::SyncData, StepOutcome::Fail(StepFault::Io));
@@ -196,11 +196,11 @@ async fn a_shard_opened_again_by_its_process_keeps_what_tells_how_long_a_file_is
     // Closing completes pending removals.
     store.close().await.unwrap();
     for instance in 2..5 {
-        let taker = store_on(&volume, &empty());
-        let info = open(&taker, instance).await.unwrap();
+        let new_owner = store_on(&volume, &empty_index());
+        let info = open(&new_owner, instance).await.unwrap();
         assert_eq!(info.damaged, []);
-        assert_eq!(taker.bounds(log(0)).unwrap().end, 2);
-        assert_eq!(read_all(&taker, 0).await.unwrap(), expected);
+        assert_eq!(new_owner.bounds(log(0)).unwrap().end, 2);
+        assert_eq!(read_all(&new_owner, 0).await.unwrap(), expected);
         volume.power_cut(instance);
     }
 }
@@ -209,14 +209,14 @@ async fn a_shard_opened_again_by_its_process_keeps_what_tells_how_long_a_file_is
 async fn survives_the_late_removal(volume: &MemoryVolume, store: &JournalStore) {
     let expected = read_all(store, 0).await.unwrap();
     volume.run_late(0).unwrap();
-    let taker = store_on(volume, &empty());
-    assert_eq!(open(&taker, 2).await.unwrap().damaged, []);
-    assert_eq!(read_all(&taker, 0).await.unwrap(), expected);
+    let new_owner = store_on(volume, &empty_index());
+    assert_eq!(open(&new_owner, 2).await.unwrap().damaged, []);
+    assert_eq!(read_all(&new_owner, 0).await.unwrap(), expected);
 }
 
 /// The abandoned file's header records where the file with the failed commit ends.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_removal_of_an_abandoned_file_does_not_bring_a_failed_round_back() {
+async fn late_removal_of_an_abandoned_file_restores_no_failed_commit() {
     let (volume, faults, store) = faulty().await;
     submit_sized(&store, 0, 0, 1, 100_000).await.unwrap();
     faults.next(StepOp::SyncData, StepOutcome::Fail(StepFault::Io));
@@ -229,7 +229,7 @@ async fn a_late_removal_of_an_abandoned_file_does_not_bring_a_failed_round_back(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_whose_removal_may_still_run_is_not_used_for_records() {
+async fn file_name_with_a_pending_removal_is_not_reused() {
     let (volume, faults, store) = faulty().await;
     faults.next(StepOp::CreateNew, StepOutcome::FailAfter(StepFault::Io));
     faults.next(StepOp::Remove, StepOutcome::Late(StepFault::Io));
@@ -243,15 +243,15 @@ async fn a_name_whose_removal_may_still_run_is_not_used_for_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_answers_full_and_recovers_when_space_returns() {
+async fn full_disk_rejects_appends_until_space_returns() {
     let volume = MemoryVolume::new();
-    let store = store_on(&volume, &empty());
+    let store = store_on(&volume, &empty_index());
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     submit(&store, 0, 0, 1).await.unwrap();
     volume.set_total(1 << 20);
     let mut end = 1;
-    let refused = loop {
+    let rejected = loop {
         match submit_sized(&store, 0, end, 1, 50_000).await {
             Ok(()) => end += 1,
             Err(error) => break error,
@@ -259,20 +259,20 @@ async fn a_full_disk_answers_full_and_recovers_when_space_returns() {
         assert!(end < 100);
     };
     let full = |error: &StoreError| matches!(error, StoreError::Full { path } if !path.is_empty());
-    assert!(full(&refused), "{refused}");
+    assert!(full(&rejected), "{rejected}");
     let again = submit_sized(&store, 0, end, 1, 50_000).await;
     assert!(again.is_err_and(|error| full(&error)));
     assert_eq!(store.bounds(log(0)).unwrap().end, end);
     volume.set_total(1 << 30);
     submit_sized(&store, 0, end, 1, 50_000).await.unwrap();
     let expected = read_all(&store, 0).await.unwrap();
-    let taker = store_on(&volume, &empty());
-    open(&taker, 2).await.unwrap();
-    assert_eq!(read_all(&taker, 0).await.unwrap(), expected);
+    let new_owner = store_on(&volume, &empty_index());
+    open(&new_owner, 2).await.unwrap();
+    assert_eq!(read_all(&new_owner, 0).await.unwrap(), expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_could_not_be_unlinked_goes_with_a_later_one() {
+async fn failed_unlink_is_retried_with_a_later_file() {
     let (volume, faults, store) = faulty().await;
     let logs = async || {
         let found = files(&volume).await.into_iter().map(|(path, _)| path);
@@ -301,9 +301,9 @@ async fn a_file_that_could_not_be_unlinked_goes_with_a_later_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fenced_between_sync_and_answer_reports_no_success() {
+async fn writer_fenced_after_sync_reports_no_success() {
     let (volume, faults, old) = faulty().await;
-    add(&old, 1).await;
+    add_log(&old, 1).await;
     submit(&old, 0, 0, 1).await.unwrap();
     let mut watch = old.watch(log(0)).unwrap();
     watch.mark_unchanged();
@@ -319,10 +319,10 @@ async fn fenced_between_sync_and_answer_reports_no_success() {
     });
     let late = old.submit(group.to_vec());
     // The commit is synced, and its claim check is blocked.
-    faults.waits.notified().await;
-    let new = store_on(&volume, &empty());
+    faults.blocked.notified().await;
+    let new = store_on(&volume, &empty_index());
     open(&new, 2).await.unwrap();
-    faults.go_on.notify_one();
+    faults.resume.notify_one();
     assert_eq!(late.await, Err(StoreError::Uncertain { fenced: true }));
     assert!(!watch.has_changed().unwrap());
     assert_eq!(old.bounds(log(0)), None);
@@ -341,18 +341,18 @@ async fn fenced_between_sync_and_answer_reports_no_success() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fenced_writer_that_leaves_its_file_changes_no_seal() {
+async fn roll_by_a_fenced_writer_changes_no_seal() {
     let (volume, faults, old) = faulty().await;
     submit(&old, 0, 0, 1).await.unwrap();
     faults.hold_sync.store(true, Ordering::SeqCst);
     let late = submit(&old, 0, 1, 2);
     // Written but not synced, so the new owner finds the commit and makes it durable.
-    faults.waits.notified().await;
-    let new = store_on(&volume, &empty());
+    faults.blocked.notified().await;
+    let new = store_on(&volume, &empty_index());
     open(&new, 2).await.unwrap();
     assert_eq!(new.bounds(log(0)).unwrap().end, 2);
     new.acquire(log(0), LeaderEpoch(2)).await.unwrap();
-    faults.go_on.notify_one();
+    faults.resume.notify_one();
     // The header of the old owner's next file excludes the failed commit.
     assert_eq!(late.await, Err(StoreError::Uncertain { fenced: false }));
     // The old owner is fenced, so it could not record that file as the newest.
@@ -362,7 +362,7 @@ async fn a_fenced_writer_that_leaves_its_file_changes_no_seal() {
     assert_eq!(expected.len(), 2);
     for seed in 0..4 {
         volume.power_cut(seed);
-        let third = store_on(&volume, &empty());
+        let third = store_on(&volume, &empty_index());
         let info = open(&third, 3 + seed).await.unwrap();
         assert_eq!(info.damaged, []);
         assert_eq!(read_all(&third, 0).await.unwrap(), expected);
@@ -370,25 +370,25 @@ async fn a_fenced_writer_that_leaves_its_file_changes_no_seal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_round_whose_sync_failed_is_durable_once_the_next_owner_shows_it() {
+async fn unsynced_commit_is_durable_once_the_next_owner_serves_it() {
     let (volume, faults, old) = faulty().await;
     submit(&old, 0, 0, 1).await.unwrap();
     // The sync fails, and the process is killed before it can roll the file.
     faults.next(StepOp::CreateNew, StepOutcome::Stop);
     faults.hold_sync.store(true, Ordering::SeqCst);
     let late = submit(&old, 0, 1, 2);
-    faults.waits.notified().await;
-    faults.go_on.notify_one();
+    faults.blocked.notified().await;
+    faults.resume.notify_one();
     while !faults.next.lock().is_empty() {
         tokio::task::yield_now().await;
     }
-    let new = store_on(&volume, &empty());
+    let new = store_on(&volume, &empty_index());
     open(&new, 2).await.unwrap();
     let shown = read_all(&new, 0).await.unwrap();
     assert_eq!(shown.len(), 2);
     for seed in 0..6 {
         volume.power_cut(seed);
-        let next = store_on(&volume, &empty());
+        let next = store_on(&volume, &empty_index());
         assert_eq!(open(&next, 3 + seed).await.unwrap().damaged, []);
         assert_eq!(read_all(&next, 0).await.unwrap(), shown);
     }
@@ -396,7 +396,7 @@ async fn a_round_whose_sync_failed_is_durable_once_the_next_owner_shows_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn while_a_shard_is_opened_again_its_logs_are_not_taken_for_gone() {
+async fn logs_of_a_reopening_shard_are_offline_not_missing() {
     let (_, faults, store) = faulty().await;
     let store = Arc::new(store);
     submit(&store, 0, 0, 1).await.unwrap();
@@ -405,20 +405,20 @@ async fn while_a_shard_is_opened_again_its_logs_are_not_taken_for_gone() {
         let store = Arc::clone(&store);
         tokio::spawn(async move { open(&store, 2).await })
     };
-    faults.waits.notified().await;
-    let refused = store.acquire(log(0), EPOCH).await.unwrap_err();
-    assert!(matches!(refused, StoreError::Offline(_)), "{refused:?}");
-    let refused = submit(&store, 0, 1, 1).await.unwrap_err();
-    assert!(matches!(refused, StoreError::Offline(_)), "{refused:?}");
+    faults.blocked.notified().await;
+    let rejected = store.acquire(log(0), EPOCH).await.unwrap_err();
+    assert!(matches!(rejected, StoreError::Offline(_)), "{rejected:?}");
+    let rejected = submit(&store, 0, 1, 1).await.unwrap_err();
+    assert!(matches!(rejected, StoreError::Offline(_)), "{rejected:?}");
     assert!(store.check_shard(SHARD).is_err());
-    faults.go_on.notify_one();
+    faults.resume.notify_one();
     again.await.unwrap().unwrap();
     store.acquire(log(0), EPOCH).await.unwrap();
     submit(&store, 0, 1, 1).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn appends_leave_a_reserve_in_which_records_can_be_deleted() {
+async fn disk_reserve_allows_trims_on_a_full_volume() {
     let volume = MemoryVolume::new();
     let space = SpaceWatch::with_reserve(
         &Env::real(),
@@ -430,19 +430,19 @@ async fn appends_leave_a_reserve_in_which_records_can_be_deleted() {
         reserve: Reserve::Bytes(1 << 20),
         ..crate::support::config()
     };
-    let store = JournalStore::new(Env::real(), Arc::new(volume.clone()), empty(), config);
+    let store = JournalStore::new(Env::real(), Arc::new(volume.clone()), empty_index(), config);
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     volume.set_total(4 << 20);
     let mut end = 0;
-    let refused = loop {
+    let rejected = loop {
         match submit_sized(&store, 0, end, 1, 50_000).await {
             Ok(()) => end += 1,
             Err(error) => break error,
         }
         assert!(end < 100);
     };
-    assert!(matches!(refused, StoreError::Full { .. }), "{refused}");
+    assert!(matches!(rejected, StoreError::Full { .. }), "{rejected}");
     assert!(space.is_full());
     let left = || {
         let volume = volume.clone();
@@ -461,7 +461,7 @@ async fn appends_leave_a_reserve_in_which_records_can_be_deleted() {
         start: end,
     };
     store.submit(vec![trim]).await.unwrap();
-    add(&store, 1).await;
+    add_log(&store, 1).await;
     while let Err(error) = submit_sized(&store, 0, end, 1, 50_000).await {
         assert!(matches!(error, StoreError::Full { .. }), "{error}");
         tokio::task::yield_now().await;

@@ -13,8 +13,8 @@ use store_adapter::store::{LogStore, Op, StoreError};
 use store_adapter::volume::memory::MemoryVolume;
 use store_adapter::volume::{Volume, VolumePath};
 
-use crate::support::{EPOCH, SHARD, add, config, files, io, log, open, read_all, store_on};
-use crate::support::{submit_sized, tell, tree};
+use crate::support::{EPOCH, SHARD, add_log, config, files, io, log, open, read_all, store_on};
+use crate::support::{report, submit_sized, volume_from};
 
 /// Batches of each log.
 const ENDS: [i64; 2] = [40, 5];
@@ -33,8 +33,8 @@ async fn written() -> Vec<(VolumePath, Vec<u8>)> {
     let index = Arc::new(MemoryIndex::new());
     let store = JournalStore::new(Env::real(), Arc::new(volume.clone()), index, config);
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
-    add(&store, 1).await;
+    add_log(&store, 0).await;
+    add_log(&store, 1).await;
     for end in 0..ENDS[0] {
         submit_sized(&store, 0, end, 1, 100).await.unwrap();
         if end % 8 == 0 {
@@ -57,7 +57,7 @@ async fn written() -> Vec<(VolumePath, Vec<u8>)> {
 
 /// The same store after a takeover, which seals the first owner's files.
 async fn taken_over() -> Vec<(VolumePath, Vec<u8>)> {
-    let volume = tree(&written().await).await;
+    let volume = volume_from(&written().await).await;
     let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
     assert_eq!(open(&store, 2).await.unwrap().damaged, []);
     std::mem::forget(store);
@@ -67,8 +67,8 @@ async fn taken_over() -> Vec<(VolumePath, Vec<u8>)> {
 }
 
 /// The same store after a takeover and a merge, which makes a sealed file longer than its seal.
-async fn joined() -> Vec<(VolumePath, Vec<u8>)> {
-    let volume = tree(&written().await).await;
+async fn merged() -> Vec<(VolumePath, Vec<u8>)> {
+    let volume = volume_from(&written().await).await;
     let counters = Arc::new(JournalCounters::default());
     let config = JournalConfig {
         join_files: 2,
@@ -91,35 +91,35 @@ async fn joined() -> Vec<(VolumePath, Vec<u8>)> {
 
 /// Counts the outcomes of recovering corrupt stores.
 #[derive(Debug, Default)]
-struct Seen {
-    whole: u32,
-    shorter: u32,
+struct Outcomes {
+    intact: u32,
+    truncated: u32,
     offline: u32,
-    refused: u32,
+    rejected: u32,
 }
 
-impl Seen {
-    fn refusal(&mut self, error: &StoreError) {
+impl Outcomes {
+    fn record_rejection(&mut self, error: &StoreError) {
         match error {
             StoreError::Corrupt { path, .. } => assert!(!path.is_empty()),
             StoreError::Offline(why) => assert!(why.contains("__store"), "{why}"),
             other => panic!("{other:?}"),
         }
-        self.refused += 1;
+        self.rejected += 1;
     }
 }
 
-async fn judge(volume: MemoryVolume, newest: bool, seen: &mut Seen) {
+async fn classify(volume: MemoryVolume, newest: bool, outcomes: &mut Outcomes) {
     let shard = match OfflineShard::read(Arc::new(volume), SHARD).await {
         Ok(shard) => shard,
-        Err(error) => return seen.refusal(&error),
+        Err(error) => return outcomes.record_rejection(&error),
     };
-    let mut shorter = false;
+    let mut truncated = false;
     let mut offline = false;
     for (partition, (start, end)) in (0..).zip(STARTS.into_iter().zip(ENDS)) {
         let Some(found) = shard.logs().find(|found| found.id == log(partition)) else {
             assert!(newest, "a log is gone");
-            shorter = true;
+            truncated = true;
             continue;
         };
         if let Some(error) = &found.damaged {
@@ -131,7 +131,7 @@ async fn judge(volume: MemoryVolume, newest: bool, seen: &mut Seen) {
         assert!(bounds.start <= start && bounds.end <= end, "{bounds:?}");
         let whole = (bounds.start, bounds.end) == (start, end);
         assert!(whole || newest, "{bounds:?}");
-        shorter |= !whole;
+        truncated |= !whole;
         let mut next = bounds.start;
         while next < bounds.end {
             let batches = match shard.batches(found.id, next).await {
@@ -152,15 +152,15 @@ async fn judge(volume: MemoryVolume, newest: bool, seen: &mut Seen) {
             assert!(!batches.is_empty());
         }
     }
-    match (offline, shorter) {
-        (true, _) => seen.offline += 1,
-        (false, true) => seen.shorter += 1,
-        (false, false) => seen.whole += 1,
+    match (offline, truncated) {
+        (true, _) => outcomes.offline += 1,
+        (false, true) => outcomes.truncated += 1,
+        (false, false) => outcomes.intact += 1,
     }
 }
 
 /// Builds a volume from `files`, with `bytes` as the content of the file at index `at`.
-async fn changed(files: &[(VolumePath, Vec<u8>)], at: usize, bytes: Vec<u8>) -> MemoryVolume {
+async fn volume_with(files: &[(VolumePath, Vec<u8>)], at: usize, bytes: Vec<u8>) -> MemoryVolume {
     let volume = MemoryVolume::new();
     for (n, (path, content)) in files.iter().enumerate() {
         let content = if n == at { &bytes } else { content };
@@ -189,7 +189,7 @@ fn newest_file(files: &[(VolumePath, Vec<u8>)]) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_flipped_bit_is_refused_or_changes_nothing() {
+async fn every_flipped_bit_is_detected_or_harmless() {
     let files = Arc::new(written().await);
     let newest = newest_file(&files);
     let kinds = |end: &str| {
@@ -204,42 +204,42 @@ async fn every_flipped_bit_is_refused_or_changes_nothing() {
         let (files, len) = (Arc::clone(&files), content.len());
         flips += len * 8;
         io(async move {
-            let mut seen = Seen::default();
+            let mut outcomes = Outcomes::default();
             for bit in 0..len * 8 {
                 let mut bytes = files[at].1.clone();
                 bytes[bit / 8] ^= 1 << (bit % 8);
-                let volume = changed(&files, at, bytes).await;
-                judge(volume, at == newest, &mut seen).await;
+                let volume = volume_with(&files, at, bytes).await;
+                classify(volume, at == newest, &mut outcomes).await;
             }
-            seen
+            outcomes
         })
     });
-    let mut shorter = 0;
-    for (seen, (path, _)) in futures_util::future::join_all(work)
+    let mut truncated = 0;
+    for (outcomes, (path, _)) in futures_util::future::join_all(work)
         .await
         .iter()
         .zip(&*files)
     {
-        println!("{path}: {seen:?}");
-        shorter += seen.shorter;
-        assert!(seen.whole + seen.offline + seen.refused > 0);
+        println!("{path}: {outcomes:?}");
+        truncated += outcomes.truncated;
+        assert!(outcomes.intact + outcomes.offline + outcomes.rejected > 0);
     }
     // Only the last commit can pass for a torn tail: no later commit proves that it was durable.
-    tell(&format!(
-        "{flips} flips in a journal, {shorter} taken for a torn tail"
+    report(&format!(
+        "{flips} flips in a journal, {truncated} taken for a torn tail"
     ));
     assert!(flips > 10_000, "{flips}");
 }
 
 /// The header of a closed file can be rebuilt from the neighboring files.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_closed_file_with_a_damaged_header_is_served_whole_and_named() {
-    for (files, closed) in [(taken_over().await, 4), (joined().await, 1)] {
-        damage_headers(Arc::new(files), closed).await;
+async fn closed_file_with_a_corrupt_header_is_served_and_reported() {
+    for (files, closed) in [(taken_over().await, 4), (merged().await, 1)] {
+        corrupt_headers(Arc::new(files), closed).await;
     }
 }
 
-async fn damage_headers(files: Arc<Vec<(VolumePath, Vec<u8>)>>, closed: usize) {
+async fn corrupt_headers(files: Arc<Vec<(VolumePath, Vec<u8>)>>, closed: usize) {
     let newest = newest_file(&files);
     let logs = files.iter().enumerate();
     let logs = logs.filter(|(at, (path, _))| *at != newest && path.as_str().ends_with(".log"));
@@ -249,20 +249,28 @@ async fn damage_headers(files: Arc<Vec<(VolumePath, Vec<u8>)>>, closed: usize) {
             for bit in 0..64 * 8 {
                 let mut bytes = files[at].1.clone();
                 bytes[bit / 8] ^= 1 << (bit % 8);
-                let volume = changed(&files, at, bytes.clone()).await;
-                let mut seen = Seen::default();
-                judge(volume.clone(), false, &mut seen).await;
-                assert_eq!(seen.whole, 1, "{}, bit {bit}: {seen:?}", files[at].0);
+                let volume = volume_with(&files, at, bytes.clone()).await;
+                let mut outcomes = Outcomes::default();
+                classify(volume.clone(), false, &mut outcomes).await;
+                assert_eq!(
+                    outcomes.intact, 1,
+                    "{}, bit {bit}: {outcomes:?}",
+                    files[at].0
+                );
                 let shard = OfflineShard::read(Arc::new(volume), SHARD).await.unwrap();
-                let named = shard.files().filter(|file| file.damaged);
-                let named: Vec<_> = named.map(|file| file.path.clone()).collect();
-                assert_eq!(named, [files[at].0.as_str()]);
+                let reported = shard.files().filter(|file| file.damaged);
+                let reported: Vec<_> = reported.map(|file| file.path.clone()).collect();
+                assert_eq!(reported, [files[at].0.as_str()]);
                 // With the footer corrupt too, recovery scans the frames.
                 let last = bytes.len() - 1;
                 bytes[last] ^= 1;
-                let mut seen = Seen::default();
-                judge(changed(&files, at, bytes).await, false, &mut seen).await;
-                assert_eq!(seen.refused, 0, "{}, bit {bit}: {seen:?}", files[at].0);
+                let mut outcomes = Outcomes::default();
+                classify(volume_with(&files, at, bytes).await, false, &mut outcomes).await;
+                assert_eq!(
+                    outcomes.rejected, 0,
+                    "{}, bit {bit}: {outcomes:?}",
+                    files[at].0
+                );
             }
         })
     });
@@ -272,7 +280,7 @@ async fn damage_headers(files: Arc<Vec<(VolumePath, Vec<u8>)>>, closed: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn seals_and_witness_are_believed_only_as_they_were_written() {
+async fn corrupt_seals_json_or_newest_json_is_rejected() {
     let files = Arc::new(taken_over().await);
     let jsons = files.iter().enumerate();
     let jsons = jsons.filter(|(_, (path, _))| path.as_str().ends_with(".json"));
@@ -281,44 +289,50 @@ async fn seals_and_witness_are_believed_only_as_they_were_written() {
         println!("{path}: {content}");
         let files = Arc::clone(&files);
         io(async move {
-            let (mut seen, mut flips) = (Seen::default(), 0);
+            let (mut outcomes, mut flips) = (Outcomes::default(), 0);
             for bit in 0..files[at].1.len() * 8 {
                 let mut bytes = files[at].1.clone();
                 bytes[bit / 8] ^= 1 << (bit % 8);
-                judge(changed(&files, at, bytes).await, false, &mut seen).await;
+                classify(volume_with(&files, at, bytes).await, false, &mut outcomes).await;
                 flips += u32::from(bit / 8 < content.len());
             }
             // Every flip in the content is rejected, as is one that yields a well-formed wrong
             // checksum.
-            assert!(seen.refused >= flips, "{seen:?}, {flips} in {content}");
-            assert_eq!((seen.shorter, seen.offline), (0, 0));
-            let mut seen = Seen::default();
+            assert!(
+                outcomes.rejected >= flips,
+                "{outcomes:?}, {flips} in {content}"
+            );
+            assert_eq!((outcomes.truncated, outcomes.offline), (0, 0));
+            let mut outcomes = Outcomes::default();
             for len in 0..content.len() {
-                judge(
-                    changed(&files, at, files[at].1[..len].to_vec()).await,
+                classify(
+                    volume_with(&files, at, files[at].1[..len].to_vec()).await,
                     false,
-                    &mut seen,
+                    &mut outcomes,
                 )
                 .await;
             }
             let cuts = u32::try_from(content.len()).unwrap();
-            assert_eq!(seen.refused, cuts, "{seen:?} of {content}");
-            let mut seen = Seen::default();
+            assert_eq!(outcomes.rejected, cuts, "{outcomes:?} of {content}");
+            let mut outcomes = Outcomes::default();
             for len in content.len()..files[at].1.len() {
-                judge(
-                    changed(&files, at, files[at].1[..len].to_vec()).await,
+                classify(
+                    volume_with(&files, at, files[at].1[..len].to_vec()).await,
                     false,
-                    &mut seen,
+                    &mut outcomes,
                 )
                 .await;
             }
             // A truncated checksum counts as no checksum.
-            assert!(seen.whole > 0 && seen.refused == 0, "{seen:?} of {content}");
+            assert!(
+                outcomes.intact > 0 && outcomes.rejected == 0,
+                "{outcomes:?} of {content}"
+            );
             // Older versions wrote no checksum.
-            let plain = changed(&files, at, content.into_bytes()).await;
-            let mut seen = Seen::default();
-            judge(plain, false, &mut seen).await;
-            assert_eq!(seen.whole, 1);
+            let plain = volume_with(&files, at, content.into_bytes()).await;
+            let mut outcomes = Outcomes::default();
+            classify(plain, false, &mut outcomes).await;
+            assert_eq!(outcomes.intact, 1);
         })
     });
     let work: Vec<_> = work.collect();
@@ -327,42 +341,42 @@ async fn seals_and_witness_are_believed_only_as_they_were_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_cut_is_refused_or_takes_the_end_of_the_newest_file_alone() {
+async fn truncation_is_detected_or_loses_only_the_newest_tail() {
     let files = Arc::new(written().await);
     let newest = newest_file(&files);
     let work = files.iter().enumerate().map(|(at, (_, content))| {
         let (files, len) = (Arc::clone(&files), content.len());
         io(async move {
-            let mut seen = Seen::default();
+            let mut outcomes = Outcomes::default();
             for len in 0..len {
-                let volume = changed(&files, at, files[at].1[..len].to_vec()).await;
-                judge(volume, at == newest, &mut seen).await;
+                let volume = volume_with(&files, at, files[at].1[..len].to_vec()).await;
+                classify(volume, at == newest, &mut outcomes).await;
             }
-            seen
+            outcomes
         })
     });
     let mut cuts = 0;
-    for (seen, (path, content)) in futures_util::future::join_all(work)
+    for (outcomes, (path, content)) in futures_util::future::join_all(work)
         .await
         .iter()
         .zip(&*files)
     {
-        println!("{path}: {seen:?}");
+        println!("{path}: {outcomes:?}");
         cuts += content.len();
     }
-    tell(&format!("{cuts} cuts of the files of a journal"));
+    report(&format!("{cuts} cuts of the files of a journal"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_judges_damage_as_who_only_reads_does() {
+async fn broker_and_offline_reader_agree_on_corruption() {
     let files = written().await;
     let mut random = fastrand::Rng::with_seed(5);
     for round in 0..300 {
         let at = random.usize(..files.len());
-        let mut damaged = files.clone();
+        let mut corrupted = files.clone();
         let bit = random.usize(..files[at].1.len() * 8);
-        damaged[at].1[bit / 8] ^= 1 << (bit % 8);
-        let volume = tree(&damaged).await;
+        corrupted[at].1[bit / 8] ^= 1 << (bit % 8);
+        let volume = volume_from(&corrupted).await;
         let read = {
             let volume = volume.clone();
             io(async move { OfflineShard::read(Arc::new(volume), SHARD).await }).await
@@ -372,11 +386,11 @@ async fn a_broker_judges_damage_as_who_only_reads_does() {
         match (read, opened) {
             (Err(_), Err(_)) => {}
             (Ok(read), Ok(info)) => {
-                let damaged: Vec<_> = read
+                let corrupted: Vec<_> = read
                     .logs()
                     .filter_map(|log| Some((log.id, log.damaged.clone()?)))
                     .collect();
-                assert_eq!(info.damaged, damaged, "seed 5, round {round}");
+                assert_eq!(info.damaged, corrupted, "seed 5, round {round}");
                 for found in read.logs().filter(|log| log.damaged.is_none()) {
                     let bounds = store.bounds(found.id);
                     assert_eq!(bounds, Some(found.bounds), "seed 5, round {round}");

@@ -13,9 +13,10 @@ use store_adapter::volume::VolumePath;
 use store_adapter::volume::memory::{MemoryVolume, Step, StepHook, StepOp, StepOutcome};
 
 use crate::checkpoint::{checkpoints, newest};
-use crate::sift::{BATCHES, every};
+use crate::compaction::{BATCHES, keep_every};
 use crate::support::{
-    EPOCH, SHARD, add, config, files, io, log, open, read_all, store_on, submit_sized, tree,
+    EPOCH, SHARD, add_log, config, files, io, log, open, read_all, store_on, submit_sized,
+    volume_from,
 };
 
 /// Writes several files and checkpoints without closing the store, and returns the batches.
@@ -23,7 +24,7 @@ async fn write(volume: &MemoryVolume, index: &Arc<impl IndexStore>) -> Vec<Vec<S
     let store = store_on(volume, index);
     open(&store, 1).await.unwrap();
     for partition in 0..3 {
-        add(&store, partition).await;
+        add_log(&store, partition).await;
     }
     fill(&store, 0..50).await
 }
@@ -41,7 +42,7 @@ async fn fill(store: &JournalStore, ends: std::ops::Range<i64>) -> Vec<Vec<Store
     all
 }
 
-async fn assert_holds(
+async fn assert_contents(
     volume: &MemoryVolume,
     index: &Arc<impl IndexStore>,
     instance: u64,
@@ -58,7 +59,7 @@ async fn assert_holds(
 }
 
 /// Waits until the background task has written a checkpoint to the index.
-async fn settled(index: &MemoryIndex) -> Vec<(bytes::Bytes, bytes::Bytes)> {
+async fn await_checkpoint(index: &MemoryIndex) -> Vec<(bytes::Bytes, bytes::Bytes)> {
     loop {
         let found = index.scan(b"").unwrap();
         if found.iter().any(|(key, _)| key.starts_with(b"k")) {
@@ -72,26 +73,26 @@ async fn settled(index: &MemoryIndex) -> Vec<(bytes::Bytes, bytes::Bytes)> {
 async fn a_lost_stale_or_garbage_index_gives_the_same_reads() {
     let volume = MemoryVolume::new();
     let index = Arc::new(MemoryIndex::new());
-    let yesterday = Arc::new(MemoryIndex::new());
+    let stale = Arc::new(MemoryIndex::new());
     let store = store_on(&volume, &index);
     open(&store, 1).await.unwrap();
     for partition in 0..3 {
-        add(&store, partition).await;
+        add_log(&store, partition).await;
     }
     fill(&store, 0..20).await;
-    let old = settled(&index).await;
+    let old = await_checkpoint(&index).await;
     let put = |(key, value): &(bytes::Bytes, bytes::Bytes)| {
         IndexChange::Put(key.to_vec(), value.to_vec())
     };
-    yesterday
+    stale
         .apply(&old.iter().map(put).collect::<Vec<_>>())
         .unwrap();
     let expected = fill(&store, 20..50).await;
     let now = index.scan(b"").unwrap();
     assert_ne!(now, old);
-    assert_holds(&volume, &index, 2, &expected).await;
-    assert_holds(&volume, &yesterday, 3, &expected).await;
-    assert_holds(&volume, &Arc::new(MemoryIndex::new()), 4, &expected).await;
+    assert_contents(&volume, &index, 2, &expected).await;
+    assert_contents(&volume, &stale, 3, &expected).await;
+    assert_contents(&volume, &Arc::new(MemoryIndex::new()), 4, &expected).await;
     // Replace each value in turn with garbage, an empty value, nothing, or another key's value.
     for at in 0..now.len() {
         let garbage = Arc::new(MemoryIndex::new());
@@ -104,7 +105,7 @@ async fn a_lost_stale_or_garbage_index_gives_the_same_reads() {
             _ => IndexChange::Put(key, now[(at + 1) % now.len()].1.to_vec()),
         };
         garbage.apply(&changes).unwrap();
-        assert_holds(&volume, &garbage, 5 + at as u64, &expected).await;
+        assert_contents(&volume, &garbage, 5 + at as u64, &expected).await;
     }
 }
 
@@ -126,12 +127,12 @@ fn logs(files: &[(VolumePath, Vec<u8>)]) -> Vec<usize> {
 
 /// A rebuilt header has no LSNs, so the LSNs in the index do not match it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_younger_than_a_damaged_header_is_found_again() {
+async fn log_created_after_a_corrupt_header_is_recovered() {
     let volume = MemoryVolume::new();
     let index = Arc::new(MemoryIndex::new());
     let store = store_on(&volume, &index);
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     for end in 0..30 {
         submit_sized(&store, 0, end, 1, 20_000).await.unwrap();
     }
@@ -145,7 +146,7 @@ async fn a_log_younger_than_a_damaged_header_is_found_again() {
     while logs(&files(&volume).await).len() > 1 {
         tokio::task::yield_now().await;
     }
-    add(&store, 1).await;
+    add_log(&store, 1).await;
     // Enough for an index checkpoint, but not for a new file.
     for end in 30..35 {
         submit_sized(&store, 0, end, 1, 20_000).await.unwrap();
@@ -154,31 +155,31 @@ async fn a_log_younger_than_a_damaged_header_is_found_again() {
         tokio::task::yield_now().await;
     }
     let sent = read_all(&store, 0).await.unwrap();
-    let mut damaged = files(&volume).await;
-    let only = logs(&damaged);
+    let mut corrupted = files(&volume).await;
+    let only = logs(&corrupted);
     assert_eq!(only.len(), 1);
-    damaged[only[0]].1[20] ^= 1;
-    let volume = tree(&damaged).await;
+    corrupted[only[0]].1[20] ^= 1;
+    let volume = volume_from(&corrupted).await;
     let store = store_on(&volume, &copy_of(&index));
     assert_eq!(open(&store, 2).await.unwrap().damaged, []);
     submit_sized(&store, 1, 0, 2, 100).await.unwrap();
     assert_eq!(read_all(&store, 1).await.unwrap().len(), 1);
     assert_eq!(read_all(&store, 0).await.unwrap(), sent);
-    let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-    assert_eq!(open(&taker, 3).await.unwrap().damaged, []);
-    assert_eq!(read_all(&taker, 1).await.unwrap().len(), 1);
-    assert_eq!(read_all(&taker, 0).await.unwrap(), sent);
+    let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    assert_eq!(open(&new_owner, 3).await.unwrap().damaged, []);
+    assert_eq!(read_all(&new_owner, 1).await.unwrap().len(), 1);
+    assert_eq!(read_all(&new_owner, 0).await.unwrap(), sent);
 }
 
 /// The older files were rewritten, so the catalog exists only in the newest file's two checkpoints
 /// and in the local index.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_index_stands_for_a_damaged_checkpoint() {
+async fn index_substitutes_for_corrupt_checkpoints() {
     let volume = MemoryVolume::new();
     let index = Arc::new(MemoryIndex::new());
     let store = store_on(&volume, &index);
-    crate::sift::fill(&store).await;
-    store.rewrite(every(4, EPOCH, true)).await.unwrap();
+    crate::compaction::fill(&store).await;
+    store.rewrite(keep_every(4, EPOCH, true)).await.unwrap();
     for end in BATCHES..BATCHES + 6 {
         submit_sized(&store, 0, end, 1, 20_000).await.unwrap();
     }
@@ -205,11 +206,11 @@ async fn the_index_stands_for_a_damaged_checkpoint() {
         "{first:?}"
     );
     for (at, other) in first.zip(second) {
-        let mut damaged = found.clone();
-        damaged[newest].1[at] ^= 1;
-        damaged[newest].1[other] ^= 1;
-        let path = damaged[newest].0.to_string();
-        let volume = tree(&damaged).await;
+        let mut corrupted = found.clone();
+        corrupted[newest].1[at] ^= 1;
+        corrupted[newest].1[other] ^= 1;
+        let path = corrupted[newest].0.to_string();
+        let volume = volume_from(&corrupted).await;
         let counters = Arc::new(JournalCounters::default());
         let config = JournalConfig {
             counters: Arc::clone(&counters),
@@ -224,10 +225,12 @@ async fn the_index_stands_for_a_damaged_checkpoint() {
         }
         assert_eq!(counters.damaged_files(), [path.as_str()], "byte {at}");
         // Without the index the catalog is lost, and the error names the corrupt file.
-        let volume = tree(&damaged).await;
+        let volume = volume_from(&corrupted).await;
         let read = io(async move { OfflineShard::read(Arc::new(volume), SHARD).await });
         match read.await {
-            Err(StoreError::Corrupt { path: told, .. }) => assert_eq!(told, path, "byte {at}"),
+            Err(StoreError::Corrupt { path: reported, .. }) => {
+                assert_eq!(reported, path, "byte {at}")
+            }
             other => panic!("byte {at}: {other:?}"),
         }
     }
@@ -253,15 +256,15 @@ async fn an_index_saves_reading_the_journal() {
     let store = store_on(&volume, &index);
     open(&store, 1).await.unwrap();
     for partition in 0..3 {
-        add(&store, partition).await;
+        add_log(&store, partition).await;
     }
     // Stay within the first file, but pass two index checkpoints.
     let expected = fill(&store, 0..8).await;
-    settled(&index).await;
+    await_checkpoint(&index).await;
     let mut read = Vec::new();
     for (instance, index) in [(2, &index), (3, &Arc::new(MemoryIndex::new()))] {
         let files = files(&volume).await;
-        let copy = tree(&files).await;
+        let copy = volume_from(&files).await;
         let counting = Arc::new(Counting::default());
         let mount = copy.mount(Arc::clone(&counting) as Arc<dyn StepHook>, None);
         let opened = store_on(&mount, index);
@@ -292,30 +295,30 @@ impl IndexStore for Broken {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_an_index_everything_works() {
+async fn store_works_with_a_failing_index() {
     let volume = MemoryVolume::new();
     let expected = write(&volume, &Arc::new(Broken)).await;
-    assert_holds(&volume, &Arc::new(Broken), 2, &expected).await;
+    assert_contents(&volume, &Arc::new(Broken), 2, &expected).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sled_keeps_the_index_and_is_set_aside_when_it_is_garbage() {
+async fn sled_index_persists_and_is_quarantined_when_corrupt() {
     let dir = tempfile::tempdir().unwrap();
     let env = Env::real();
     let volume = MemoryVolume::new();
     let index = || Arc::new(SledIndex::new(env.clone(), dir.path()));
     let first = index();
     let expected = write(&volume, &first).await;
-    assert_holds(&volume, &first, 2, &expected).await;
+    assert_contents(&volume, &first, 2, &expected).await;
     // A second process on the same directory is rejected without taking over the shard.
-    let refused = open(&store_on(&volume, &index()), 3).await;
-    let Err(StoreError::Offline(why)) = refused else {
-        panic!("{refused:?}");
+    let rejected = open(&store_on(&volume, &index()), 3).await;
+    let Err(StoreError::Offline(why)) = rejected else {
+        panic!("{rejected:?}");
     };
     assert!(why.contains("in use by another process"), "{why}");
     drop(first);
     // The stores that still hold the index stop in the background, which releases the lock.
-    assert_holds(&volume, &index(), 3, &expected).await;
+    assert_contents(&volume, &index(), 3, &expected).await;
     let garbage = index();
     garbage.open().await.unwrap();
     drop(garbage);
@@ -324,6 +327,6 @@ async fn sled_keeps_the_index_and_is_set_aside_when_it_is_garbage() {
             .and_then(|mut file| std::io::Write::write_all(&mut file, &[0xee; 5000]))
             .unwrap();
     }
-    assert_holds(&volume, &index(), 4, &expected).await;
+    assert_contents(&volume, &index(), 4, &expected).await;
     assert!(dir.path().join("index.bad-1").exists());
 }

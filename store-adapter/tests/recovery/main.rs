@@ -8,24 +8,24 @@
     reason = "tests fail by panicking"
 )]
 
+mod bulk_read;
 mod checkpoint;
+mod compaction;
+mod compaction_cost;
+mod compaction_races;
 mod corpus;
 mod failing;
 mod faults;
 mod flips;
-mod held;
-mod hindered;
 mod index;
-mod joined;
+mod merge;
 mod newest;
-mod pace;
-mod passing;
 mod reading;
+mod reclaim_faults;
 mod rewrite;
-mod sift;
 mod space;
 mod support;
-mod through;
 mod torn;
 mod unreadable;
 mod unsynced;
+mod zero_copy;

@@ -11,9 +11,11 @@ use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 use store_adapter::volume::{Volume, VolumePath};
 
-use crate::support::{EPOCH, add, files, io, log, open, read_all, store_on, submit, submit_sized};
+use crate::support::{
+    EPOCH, add_log, files, io, log, open, read_all, store_on, submit, submit_sized,
+};
 
-fn empty() -> Arc<MemoryIndex> {
+fn empty_index() -> Arc<MemoryIndex> {
     Arc::default()
 }
 
@@ -45,8 +47,8 @@ async fn write(volume: &MemoryVolume, path: &VolumePath, bytes: Vec<u8>) {
     .await;
 }
 
-async fn refused(volume: &MemoryVolume, instance: u64, file: &VolumePath) {
-    let store = store_on(volume, &empty());
+async fn assert_rejected(volume: &MemoryVolume, instance: u64, file: &VolumePath) {
+    let store = store_on(volume, &empty_index());
     match open(&store, instance).await {
         Err(StoreError::Corrupt { path, why }) => {
             assert_eq!(path, file.as_str());
@@ -59,9 +61,9 @@ async fn refused(volume: &MemoryVolume, instance: u64, file: &VolumePath) {
 /// A shard with acknowledged batches in several files, whose owner was killed.
 async fn killed(rolls: bool) -> MemoryVolume {
     let volume = MemoryVolume::new();
-    let store = store_on(&volume, &empty());
+    let store = store_on(&volume, &empty_index());
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     for end in 0..4 {
         // The last batch is small: it follows the last roll and causes no other.
         let bytes = if rolls && end < 3 { 200_000 } else { 100 };
@@ -73,21 +75,21 @@ async fn killed(rolls: bool) -> MemoryVolume {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newest_file_that_is_gone_is_refused_until_it_is_back() {
+async fn missing_newest_file_blocks_recovery_until_restored() {
     for rolls in [false, true] {
         let volume = killed(rolls).await;
         let (path, bytes) = newest(&volume).await;
         assert_eq!(path.as_str().ends_with("-0.log"), !rolls, "{path}");
         remove(&volume, &path).await;
-        refused(&volume, 2, &path).await;
+        assert_rejected(&volume, 2, &path).await;
         // Files left by the failed recovery do not count as newer files.
-        refused(&volume, 3, &path).await;
+        assert_rejected(&volume, 3, &path).await;
         write(&volume, &path, Vec::new()).await;
-        refused(&volume, 4, &path).await;
+        assert_rejected(&volume, 4, &path).await;
         volume.power_cut(1);
-        refused(&volume, 5, &path).await;
+        assert_rejected(&volume, 5, &path).await;
         write(&volume, &path, bytes).await;
-        let store = store_on(&volume, &empty());
+        let store = store_on(&volume, &empty_index());
         open(&store, 6).await.unwrap();
         assert_eq!(read_all(&store, 0).await.unwrap().len(), 4);
         submit(&store, 0, 4, 1).await.unwrap();
@@ -95,23 +97,23 @@ async fn a_newest_file_that_is_gone_is_refused_until_it_is_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_file_can_be_given_up_by_hand() {
+async fn editing_newest_json_accepts_a_lost_file() {
     let volume = killed(false).await;
     let (path, _) = newest(&volume).await;
     remove(&volume, &path).await;
-    refused(&volume, 2, &path).await;
+    assert_rejected(&volume, 2, &path).await;
     let mut found = files(&volume).await;
     found.retain(|(path, _)| path.file_name() == "newest.json");
     write(&volume, &found[0].0, br#"{"file":""}"#.to_vec()).await;
-    let store = store_on(&volume, &empty());
+    let store = store_on(&volume, &empty_index());
     open(&store, 3).await.unwrap();
     assert_eq!(store.bounds(log(0)), None);
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     submit(&store, 0, 0, 1).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_file_that_is_put_back_is_served_again() {
+async fn restored_older_file_is_served_again() {
     // The file, whether it was sealed first, and its truncated length (`None` deletes it).
     for (name, sealed, left) in [
         ("1.1-0.log", false, None),
@@ -124,7 +126,7 @@ async fn an_older_file_that_is_put_back_is_served_again() {
     ] {
         let volume = killed(true).await;
         let batches = async |instance| {
-            let store = store_on(&volume, &empty());
+            let store = store_on(&volume, &empty_index());
             open(&store, instance).await.unwrap();
             let found = read_all(&store, 0).await;
             store.close().await.unwrap();
@@ -148,9 +150,9 @@ async fn an_older_file_that_is_put_back_is_served_again() {
 
 /// Once set, the next sync takes effect but reports failure.
 #[derive(Debug, Default)]
-struct NextSync(AtomicBool);
+struct FailNextSync(AtomicBool);
 
-impl StepHook for NextSync {
+impl StepHook for FailNextSync {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let fails = step.op == StepOp::SyncData && self.0.swap(false, Ordering::SeqCst);
         let failed = fails.then_some(StepOutcome::FailAfter(StepFault::Io));
@@ -159,14 +161,14 @@ impl StepHook for NextSync {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_round_that_failed_does_not_come_back_with_a_file() {
+async fn restoring_a_file_restores_no_failed_commit() {
     // The file with the failed commit, and the file whose header excludes that commit.
     for name in ["1.1-0.log", "1.1-1.log"] {
-        let (volume, hook) = (MemoryVolume::new(), Arc::new(NextSync::default()));
+        let (volume, hook) = (MemoryVolume::new(), Arc::new(FailNextSync::default()));
         let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
-        let store = store_on(&mount, &empty());
+        let store = store_on(&mount, &empty_index());
         open(&store, 1).await.unwrap();
-        add(&store, 0).await;
+        add_log(&store, 0).await;
         submit(&store, 0, 0, 1).await.unwrap();
         hook.0.store(true, Ordering::SeqCst);
         submit(&store, 0, 1, 9).await.unwrap_err();

@@ -8,7 +8,7 @@ use store_adapter::runtime::Env;
 use store_adapter::store::LogStore;
 use store_adapter::volume::memory::MemoryVolume;
 
-use crate::support::{add, log, open, submit_sized};
+use crate::support::{add_log, log, open, submit_sized};
 
 async fn store(logs: u32) -> (JournalStore, Arc<JournalCounters>) {
     let counters = Arc::new(JournalCounters::default());
@@ -21,13 +21,13 @@ async fn store(logs: u32) -> (JournalStore, Arc<JournalCounters>) {
     let store = JournalStore::new(Env::real(), volume, index, config);
     open(&store, 1).await.unwrap();
     for partition in 0..logs {
-        add(&store, partition).await;
+        add_log(&store, partition).await;
     }
     (store, counters)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_read_in_vain() {
+async fn read_amplification_is_at_most_30_percent() {
     // Batch size, number of interleaved logs, and byte limit per read.
     for (bytes, logs, limit) in [
         (200_000, 16, 1 << 20),
@@ -45,27 +45,27 @@ async fn nothing_is_read_in_vain() {
                     .unwrap();
             }
         }
-        let mut answered = 0;
+        let mut returned = 0;
         for partition in 0..logs {
             let mut next = 0;
             while next < batches {
                 let found = store.read(log(partition), next, limit, i64::MAX).await;
                 let found = found.unwrap();
-                answered += found.iter().map(|batch| batch.bytes.len()).sum::<usize>();
+                returned += found.iter().map(|batch| batch.bytes.len()).sum::<usize>();
                 next = found.last().unwrap().last_offset + 1;
             }
         }
         let read = counters.read_bytes.load(Ordering::Relaxed);
-        let most = answered as u64 * 13 / 10;
+        let max_read = returned as u64 * 13 / 10;
         assert!(
-            read <= most,
-            "{bytes} x {logs}, {limit}: {read} for {answered}"
+            read <= max_read,
+            "{bytes} x {logs}, {limit}: {read} for {returned}"
         );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_batch_that_is_not_wanted_is_not_read() {
+async fn batch_over_a_strict_limit_is_not_read() {
     let (store, counters) = store(1).await;
     submit_sized(&store, 0, 0, 1, 500_000).await.unwrap();
     let found = store.read_within(log(0), 0, 499_999, i64::MAX).await;

@@ -15,7 +15,7 @@ use store_adapter::volume::{Reserve, Volume, VolumePath};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::support::{
-    EPOCH, add, config, files, io, log, open, read_all, store_on, submit_sized, tell,
+    EPOCH, add_log, config, files, io, log, open, read_all, report, store_on, submit_sized,
 };
 
 /// Batches of the log that is trimmed; a file holds about a dozen.
@@ -23,7 +23,7 @@ const FAST: i64 = 40;
 /// The slow log gets one batch for this many batches of the fast log.
 const EACH: i64 = 4;
 
-fn counting(
+fn store_with_counters(
     volume: &MemoryVolume,
     flush: FlushPolicy,
 ) -> (Arc<JournalStore>, Arc<JournalCounters>) {
@@ -41,8 +41,8 @@ fn counting(
 /// Writes two interleaved logs: a large one, and one that takes a few bytes of each file.
 async fn fill(store: &JournalStore) {
     open(store, 1).await.unwrap();
-    add(store, 0).await;
-    add(store, 1).await;
+    add_log(store, 0).await;
+    add_log(store, 1).await;
     for end in 0..FAST {
         submit_sized(store, 0, end, 1, 20_000).await.unwrap();
         if end % EACH == 0 {
@@ -76,22 +76,22 @@ async fn journal_bytes(volume: &MemoryVolume) -> usize {
     logs.map(|(_, bytes)| bytes.len()).sum()
 }
 
-async fn rewritten(counters: &JournalCounters, count: u64) {
+async fn await_rewrites(counters: &JournalCounters, count: u64) {
     while counters.rewrites.load(Ordering::SeqCst) < count {
         tokio::task::yield_now().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_log_does_not_keep_the_space_of_others() {
+async fn slow_log_does_not_pin_the_space_of_other_logs() {
     for flush in [FlushPolicy::Fsync, FlushPolicy::Os] {
         let volume = MemoryVolume::new();
-        let (store, counters) = counting(&volume, flush);
+        let (store, counters) = store_with_counters(&volume, flush);
         fill(&store).await;
         let before = both(&store).await;
         trim(&store).await;
         // All closed files but the last hold nothing but the slow log.
-        rewritten(&counters, 2).await;
+        await_rewrites(&counters, 2).await;
         let bound = (256 << 10) + (64 << 10);
         while journal_bytes(&volume).await > bound {
             tokio::task::yield_now().await;
@@ -108,17 +108,17 @@ async fn a_slow_log_does_not_keep_the_space_of_others() {
         let after = both(&store).await;
         for seed in 0..4 {
             volume.power_cut(seed);
-            let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-            assert_eq!(open(&taker, 2 + seed).await.unwrap().damaged, []);
-            assert_eq!(both(&taker).await, after);
-            taker.acquire(log(1), LeaderEpoch(2)).await.unwrap();
+            let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+            assert_eq!(open(&new_owner, 2 + seed).await.unwrap().damaged, []);
+            assert_eq!(both(&new_owner).await, after);
+            new_owner.acquire(log(1), LeaderEpoch(2)).await.unwrap();
         }
     }
 }
 
 /// Less than half of the reserve is free. Rewrites may use the reserve.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_volume_gets_space_back_from_files_of_which_little_is_needed() {
+async fn full_volume_reclaims_mostly_obsolete_files() {
     let volume = MemoryVolume::new();
     let counters = Arc::new(JournalCounters::default());
     let config = JournalConfig {
@@ -136,7 +136,7 @@ async fn a_full_volume_gets_space_back_from_files_of_which_little_is_needed() {
     };
     volume.set_total(space.total - space.free + (60 << 10));
     trim(&store).await;
-    rewritten(&counters, 2).await;
+    await_rewrites(&counters, 2).await;
     while journal_bytes(&volume).await > before.1 / 2 {
         tokio::task::yield_now().await;
     }
@@ -147,16 +147,16 @@ async fn a_full_volume_gets_space_back_from_files_of_which_little_is_needed() {
 #[derive(Debug, Default)]
 pub(crate) struct StopAt {
     armed: AtomicBool,
-    behind: bool,
+    after_step: bool,
     /// Steps remaining before the stop.
     left: AtomicU64,
     stopped: AtomicBool,
 }
 
 impl StopAt {
-    pub(crate) fn new(steps: u64, behind: bool) -> Self {
+    pub(crate) fn new(steps: u64, after_step: bool) -> Self {
         Self {
-            behind,
+            after_step,
             left: AtomicU64::new(steps),
             ..Self::default()
         }
@@ -177,7 +177,7 @@ impl StopAt {
     }
 }
 
-fn of_rewriting(step: &Step) -> bool {
+fn is_rewrite_step(step: &Step) -> bool {
     let ticket = step.path.file_name().starts_with("t-");
     let dir = step.op == StepOp::SyncDir && step.path.file_name() == "journal";
     let removed = step.op == StepOp::Remove;
@@ -186,13 +186,13 @@ fn of_rewriting(step: &Step) -> bool {
 
 impl StepHook for StopAt {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
-        let counts = self.armed.load(Ordering::SeqCst) && of_rewriting(step);
+        let counts = self.armed.load(Ordering::SeqCst) && is_rewrite_step(step);
         let mut outcome = StepOutcome::Proceed;
         if self.stopped.load(Ordering::SeqCst) {
             outcome = StepOutcome::Stop;
         } else if counts && self.left.fetch_sub(1, Ordering::SeqCst) == 0 {
             self.stopped.store(true, Ordering::SeqCst);
-            outcome = if self.behind {
+            outcome = if self.after_step {
                 StepOutcome::StopAfter
             } else {
                 StepOutcome::Stop
@@ -203,11 +203,11 @@ impl StepHook for StopAt {
 }
 
 /// Returns whether the crash happened before all rewrites finished.
-async fn crash_at(steps: u64, behind: bool, seed: u64) -> bool {
+async fn crash_at(steps: u64, after_step: bool, seed: u64) -> bool {
     let volume = MemoryVolume::new();
-    let hook = Arc::new(StopAt::new(steps, behind));
+    let hook = Arc::new(StopAt::new(steps, after_step));
     let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
-    let (store, counters) = counting(&mount, FlushPolicy::Fsync);
+    let (store, counters) = store_with_counters(&mount, FlushPolicy::Fsync);
     fill(&store).await;
     let mut expected = both(&store).await;
     trim(&store).await;
@@ -222,47 +222,47 @@ async fn crash_at(steps: u64, behind: bool, seed: u64) -> bool {
         if seed > 0 {
             volume.power_cut(seed + instance);
         }
-        let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-        let info = open(&taker, instance).await.unwrap();
+        let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+        let info = open(&new_owner, instance).await.unwrap();
         assert_eq!(
             info.damaged,
             [],
-            "step {steps}, behind {behind}, seed {seed}"
+            "step {steps}, behind {after_step}, seed {seed}"
         );
-        let found = both(&taker).await;
+        let found = both(&new_owner).await;
         assert_eq!(
             found, expected,
-            "step {steps}, behind {behind}, seed {seed}"
+            "step {steps}, behind {after_step}, seed {seed}"
         );
-        taker.close().await.unwrap();
+        new_owner.close().await.unwrap();
     }
     counters.rewrites.load(Ordering::SeqCst) < 3
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_crash_at_every_step_loses_nothing() {
+async fn crash_at_any_rewrite_step_loses_nothing() {
     let mut crashes = 0;
     for steps in 0.. {
-        let runs = (0..3).flat_map(|seed| [true, false].map(|behind| (seed, behind)));
-        let runs = runs.map(|(seed, behind)| tokio::spawn(crash_at(steps, behind, seed)));
-        let mut came = false;
+        let runs = (0..3).flat_map(|seed| [true, false].map(|after_step| (seed, after_step)));
+        let runs = runs.map(|(seed, after_step)| tokio::spawn(crash_at(steps, after_step, seed)));
+        let mut any_crashed = false;
         for run in runs.collect::<Vec<_>>() {
             let crashed = run.await.unwrap();
             crashes += u32::from(crashed);
-            came |= crashed;
+            any_crashed |= crashed;
         }
-        if !came {
+        if !any_crashed {
             break;
         }
     }
-    tell(&format!("{crashes} crashes while files were written anew"));
+    report(&format!("{crashes} crashes while files were written anew"));
     assert!(crashes > 40, "{crashes}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_in_the_middle_see_nothing_of_it() {
+async fn rewrite_is_invisible_to_readers() {
     let volume = MemoryVolume::new();
-    let (store, counters) = counting(&volume, FlushPolicy::Fsync);
+    let (store, counters) = store_with_counters(&volume, FlushPolicy::Fsync);
     fill(&store).await;
     let expected = read_all(&store, 1).await.unwrap();
     let done = Arc::new(AtomicBool::new(false));
@@ -283,7 +283,7 @@ async fn readers_in_the_middle_see_nothing_of_it() {
     });
     let readers: Vec<_> = readers.collect();
     trim(&store).await;
-    rewritten(&counters, 3).await;
+    await_rewrites(&counters, 3).await;
     done.store(true, Ordering::SeqCst);
     for reader in readers {
         reader.await.unwrap();
@@ -294,9 +294,9 @@ async fn readers_in_the_middle_see_nothing_of_it() {
 /// Blocks renames onto journal files, then applies `outcome`.
 #[derive(Debug)]
 struct HoldRename {
-    waits: Notify,
+    blocked: Notify,
     /// Each permit releases one rename. Closing the semaphore releases all.
-    go_on: Arc<Semaphore>,
+    resume: Arc<Semaphore>,
     outcome: StepOutcome,
 }
 
@@ -309,10 +309,10 @@ impl StepHook for HoldRename {
         if step.op != StepOp::Rename || !over {
             return Box::pin(std::future::ready(StepOutcome::Proceed));
         }
-        self.waits.notify_one();
-        let (go_on, outcome) = (Arc::clone(&self.go_on), self.outcome);
+        self.blocked.notify_one();
+        let (resume, outcome) = (Arc::clone(&self.resume), self.outcome);
         Box::pin(async move {
-            if let Ok(one) = go_on.acquire().await {
+            if let Ok(one) = resume.acquire().await {
                 one.forget();
             }
             outcome
@@ -322,8 +322,8 @@ impl StepHook for HoldRename {
 
 fn holding(volume: &MemoryVolume, outcome: StepOutcome) -> (Arc<HoldRename>, MemoryVolume) {
     let hook = Arc::new(HoldRename {
-        waits: Notify::new(),
-        go_on: Arc::new(Semaphore::new(0)),
+        blocked: Notify::new(),
+        resume: Arc::new(Semaphore::new(0)),
         outcome,
     });
     let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
@@ -331,17 +331,17 @@ fn holding(volume: &MemoryVolume, outcome: StepOutcome) -> (Arc<HoldRename>, Mem
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fenced_owner_changes_no_file_any_more() {
+async fn fenced_owner_cannot_replace_a_file() {
     let volume = MemoryVolume::new();
     let (hook, mount) = holding(&volume, StepOutcome::Proceed);
-    let (old, counters) = counting(&mount, FlushPolicy::Fsync);
+    let (old, counters) = store_with_counters(&mount, FlushPolicy::Fsync);
     fill(&old).await;
     trim(&old).await;
-    hook.waits.notified().await;
+    hook.blocked.notified().await;
     let new = store_on(&volume, &Arc::new(MemoryIndex::new()));
     open(&new, 2).await.unwrap();
     let expected = both(&new).await;
-    hook.go_on.add_permits(1);
+    hook.resume.add_permits(1);
     // A fenced store is closed already.
     old.close().await.ok();
     assert_eq!(counters.rewrites.load(Ordering::SeqCst), 0);
@@ -353,7 +353,7 @@ async fn a_fenced_owner_changes_no_file_any_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rename_of_unknown_outcome_is_read_around() {
+async fn reads_succeed_while_a_rename_is_in_doubt() {
     for outcome in [
         StepOutcome::Fail(StepFault::Io),
         StepOutcome::FailAfter(StepFault::Io),
@@ -361,40 +361,44 @@ async fn a_rename_of_unknown_outcome_is_read_around() {
     ] {
         let volume = MemoryVolume::new();
         let (hook, mount) = holding(&volume, outcome);
-        let (store, _) = counting(&mount, FlushPolicy::Fsync);
+        let (store, _) = store_with_counters(&mount, FlushPolicy::Fsync);
         fill(&store).await;
         let mut expected = both(&store).await;
         trim(&store).await;
         expected[0].drain(..expected[0].len() - 1);
-        hook.waits.notified().await;
-        hook.go_on.add_permits(1);
+        hook.blocked.notified().await;
+        hook.resume.add_permits(1);
         // Reads are unchanged whether the store retries this file or moves to the next.
         for _ in 0..20 {
             assert_eq!(both(&store).await, expected);
         }
-        hook.go_on.close();
+        hook.resume.close();
         store.close().await.unwrap();
         for _ in 0..volume.late().len() {
             // A delayed rename fails if its ticket file is gone.
             volume.run_late(0).ok();
         }
-        let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-        assert_eq!(open(&taker, 2).await.unwrap().damaged, [], "{outcome:?}");
-        assert_eq!(both(&taker).await, expected, "{outcome:?}");
+        let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+        assert_eq!(
+            open(&new_owner, 2).await.unwrap().damaged,
+            [],
+            "{outcome:?}"
+        );
+        assert_eq!(both(&new_owner).await, expected, "{outcome:?}");
     }
 }
 
 /// Blocks the first rename onto a journal file, and records whether that file is unlinked.
 #[derive(Debug, Default)]
-pub(crate) struct HoldFirst {
+pub(crate) struct HoldFirstRename {
     /// The file that is held.
     held: OnceLock<VolumePath>,
     removed: AtomicBool,
-    pub(crate) waits: Notify,
-    pub(crate) go_on: Arc<Notify>,
+    pub(crate) blocked: Notify,
+    pub(crate) resume: Arc<Notify>,
 }
 
-impl StepHook for HoldFirst {
+impl StepHook for HoldFirstRename {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         if step.op == StepOp::Remove && self.held.get() == Some(&step.path) {
             self.removed.store(true, Ordering::SeqCst);
@@ -406,24 +410,24 @@ impl StepHook for HoldFirst {
         if over.is_none_or(|over| self.held.set(over).is_err()) {
             return Box::pin(std::future::ready(StepOutcome::Proceed));
         }
-        self.waits.notify_one();
-        let go_on = Arc::clone(&self.go_on);
+        self.blocked.notify_one();
+        let resume = Arc::clone(&self.resume);
         Box::pin(async move {
-            go_on.notified().await;
+            resume.notified().await;
             StepOutcome::Proceed
         })
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_goes_while_it_is_written_anew_does_not_come_back() {
+async fn file_obsoleted_during_its_rewrite_stays_deleted() {
     let volume = MemoryVolume::new();
-    let hook = Arc::new(HoldFirst::default());
+    let hook = Arc::new(HoldFirstRename::default());
     let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
-    let (store, counters) = counting(&mount, FlushPolicy::Fsync);
+    let (store, counters) = store_with_counters(&mount, FlushPolicy::Fsync);
     fill(&store).await;
     trim(&store).await;
-    hook.waits.notified().await;
+    hook.blocked.notified().await;
     let held = hook.held.get().unwrap();
     // This trim makes every closed file obsolete.
     let trim = Op::Trim {
@@ -437,13 +441,13 @@ async fn a_file_that_goes_while_it_is_written_anew_does_not_come_back() {
         tokio::task::yield_now().await;
     }
     assert!(!hook.removed.load(Ordering::SeqCst), "under the rename");
-    hook.go_on.notify_one();
-    rewritten(&counters, 1).await;
+    hook.resume.notify_one();
+    await_rewrites(&counters, 1).await;
     while files(&volume).await.iter().any(|(path, _)| path == held) {
         tokio::task::yield_now().await;
     }
     store.close().await.unwrap();
-    let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-    assert_eq!(open(&taker, 2).await.unwrap().damaged, []);
+    let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    assert_eq!(open(&new_owner, 2).await.unwrap().damaged, []);
     assert!(!files(&volume).await.iter().any(|(path, _)| path == held));
 }

@@ -6,7 +6,7 @@ use store_adapter::journal::MemoryIndex;
 use store_adapter::store::{LogStore, Op};
 use store_adapter::volume::memory::MemoryVolume;
 
-use crate::support::{EPOCH, SHARD, add, files, log, open, read_all, store_on, submit_sized};
+use crate::support::{EPOCH, SHARD, add_log, files, log, open, read_all, store_on, submit_sized};
 
 async fn journal_bytes(volume: &MemoryVolume) -> usize {
     let files = files(volume).await;
@@ -17,11 +17,11 @@ async fn journal_bytes(volume: &MemoryVolume) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trimmed_and_deleted_logs_give_their_files_back() {
+async fn files_of_trimmed_and_deleted_logs_are_reclaimed() {
     let volume = MemoryVolume::new();
     let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     let (live, bytes) = (20, 20_000);
     for end in 0..8 * live {
         submit_sized(&store, 0, end, 1, bytes).await.unwrap();
@@ -43,10 +43,10 @@ async fn trimmed_and_deleted_logs_give_their_files_back() {
         tokio::task::yield_now().await;
     }
     // The catalogue outlives the files that it was written to.
-    add(&store, 1).await;
-    let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-    assert_eq!(open(&taker, 2).await.unwrap().damaged, []);
-    let list = taker.list().await.unwrap();
+    add_log(&store, 1).await;
+    let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    assert_eq!(open(&new_owner, 2).await.unwrap().damaged, []);
+    let list = new_owner.list().await.unwrap();
     assert_eq!(
         list.iter().map(|info| info.id).collect::<Vec<_>>(),
         [log(1)]
@@ -55,13 +55,13 @@ async fn trimmed_and_deleted_logs_give_their_files_back() {
 
 /// Without further appends (a full disk, or no producers), the active file never rolls by size.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_file_that_is_being_written_gives_its_space_back() {
+async fn space_in_the_active_file_is_reclaimed() {
     for delete in [true, false] {
         let volume = MemoryVolume::new();
         let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
         open(&store, 1).await.unwrap();
         for n in [0, 1] {
-            add(&store, n).await;
+            add_log(&store, n).await;
         }
         submit_sized(&store, 1, 0, 1, 100).await.unwrap();
         let bytes = 20_000;
@@ -90,7 +90,7 @@ async fn the_file_that_is_being_written_gives_its_space_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_logs_are_found_again() {
+async fn a_thousand_logs_are_recovered() {
     let volume = MemoryVolume::new();
     let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
     open(&store, 1).await.unwrap();
@@ -109,13 +109,13 @@ async fn a_thousand_logs_are_found_again() {
         if close {
             store.close().await.unwrap();
         }
-        let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-        assert_eq!(open(&taker, instance).await.unwrap().damaged, []);
-        let list = taker.list().await.unwrap();
+        let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+        assert_eq!(open(&new_owner, instance).await.unwrap().damaged, []);
+        let list = new_owner.list().await.unwrap();
         assert_eq!(list.len(), 1000);
         assert!(list.iter().all(|info| info.bounds.end == 3));
         for partition in [0, 17, 999] {
-            assert_eq!(read_all(&taker, partition).await.unwrap().len(), 3);
+            assert_eq!(read_all(&new_owner, partition).await.unwrap().len(), 3);
         }
     }
 }

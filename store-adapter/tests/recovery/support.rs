@@ -18,7 +18,7 @@ pub(crate) const SHARD: ShardId = ShardId(0);
 pub(crate) const EPOCH: LeaderEpoch = LeaderEpoch(1);
 
 /// Prints a line even if the test passes, by bypassing libtest's output capture.
-pub(crate) fn tell(line: &str) {
+pub(crate) fn report(line: &str) {
     // A single write keeps other output from interleaving.
     let line = format!("{line}\n");
     drop(std::io::stderr().write_all(line.as_bytes()));
@@ -52,7 +52,7 @@ pub(crate) async fn open(store: &JournalStore, instance: u64) -> Result<ShardInf
     store.open_shard(SHARD, owner).await
 }
 
-pub(crate) async fn add(store: &JournalStore, partition: u32) {
+pub(crate) async fn add_log(store: &JournalStore, partition: u32) {
     store.create(log(partition), "orders", SHARD).await.unwrap();
     store.acquire(log(partition), EPOCH).await.unwrap();
 }
@@ -79,10 +79,10 @@ pub(crate) fn submit_sized(
 }
 
 /// Opens the store and writes two logs with three commits each.
-pub(crate) async fn add_two_with_rounds(store: &JournalStore) {
+pub(crate) async fn populate_two_logs(store: &JournalStore) {
     open(store, 1).await.unwrap();
-    add(store, 0).await;
-    add(store, 1).await;
+    add_log(store, 0).await;
+    add_log(store, 1).await;
     for end in 0..3 {
         submit(store, 0, end, 1).await.unwrap();
         submit(store, 1, end, 2).await.unwrap();
@@ -142,7 +142,7 @@ pub(crate) async fn files(volume: &MemoryVolume) -> Vec<(VolumePath, Vec<u8>)> {
     .await
 }
 
-pub(crate) async fn tree(files: &[(VolumePath, Vec<u8>)]) -> MemoryVolume {
+pub(crate) async fn volume_from(files: &[(VolumePath, Vec<u8>)]) -> MemoryVolume {
     let files = files.to_vec();
     io(async move {
         let volume = MemoryVolume::new();
@@ -159,18 +159,18 @@ pub(crate) async fn tree(files: &[(VolumePath, Vec<u8>)]) -> MemoryVolume {
 }
 
 /// Index of the largest journal file.
-pub(crate) fn journal(files: &[(VolumePath, Vec<u8>)]) -> usize {
+pub(crate) fn largest_journal_file(files: &[(VolumePath, Vec<u8>)]) -> usize {
     let logs = files.iter().enumerate();
     let logs = logs.filter(|(_, (path, _))| path.as_str().ends_with(".log"));
     logs.max_by_key(|(_, (_, bytes))| bytes.len()).unwrap().0
 }
 
 /// Polls a condition, and panics after two minutes.
-pub(crate) async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
+pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     let mut pace = tokio::time::interval(std::time::Duration::from_millis(20));
     for _ in 0..6_000 {
         pace.tick().await;
-        if is_so().await {
+        if condition().await {
             return;
         }
     }

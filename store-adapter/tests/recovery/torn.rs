@@ -9,10 +9,11 @@ use store_adapter::volume::VolumePath;
 use store_adapter::volume::memory::MemoryVolume;
 
 use crate::support::{
-    EPOCH, add, add_two_with_rounds, files, journal, log, open, read_all, store_on, submit, tree,
+    EPOCH, add_log, files, largest_journal_file, log, open, populate_two_logs, read_all, store_on,
+    submit, volume_from,
 };
 
-fn empty() -> Arc<MemoryIndex> {
+fn empty_index() -> Arc<MemoryIndex> {
     Arc::default()
 }
 
@@ -20,10 +21,10 @@ fn empty() -> Arc<MemoryIndex> {
 /// position of that last commit.
 async fn written() -> (Vec<(VolumePath, Vec<u8>)>, usize) {
     let volume = MemoryVolume::new();
-    let store = store_on(&volume, &empty());
-    add_two_with_rounds(&store).await;
+    let store = store_on(&volume, &empty_index());
+    populate_two_logs(&store).await;
     let before = files(&volume).await;
-    let start = before[journal(&before)].1.len();
+    let start = before[largest_journal_file(&before)].1.len();
     let ops = [0, 1].map(|partition| {
         Op::Append(Append {
             log: log(partition),
@@ -39,7 +40,7 @@ async fn written() -> (Vec<(VolumePath, Vec<u8>)>, usize) {
 
 /// Recovers the files and checks that both logs end at `end`, with the right bytes.
 async fn assert_opens(files: &[(VolumePath, Vec<u8>)], end: i64, what: &str) {
-    let store = store_on(&tree(files).await, &empty());
+    let store = store_on(&volume_from(files).await, &empty_index());
     let info = open(&store, 2).await.unwrap();
     assert_eq!(info.damaged, [], "{what}");
     for (partition, fill) in [(0, 1), (1, 2)] {
@@ -57,9 +58,9 @@ async fn assert_opens(files: &[(VolumePath, Vec<u8>)], end: i64, what: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_round_torn_at_any_byte_is_dropped_and_no_other() {
+async fn torn_last_commit_is_the_only_one_dropped() {
     let (mut files, start) = written().await;
-    let at = journal(&files);
+    let at = largest_journal_file(&files);
     let whole = files[at].1.clone();
     for len in start..whole.len() {
         files[at].1 = whole[..len].to_vec();
@@ -70,9 +71,9 @@ async fn a_round_torn_at_any_byte_is_dropped_and_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flipped_bit_in_the_last_round_drops_it_and_no_other() {
+async fn flipped_bit_in_the_last_commit_drops_only_that_commit() {
     let (mut files, start) = written().await;
-    let at = journal(&files);
+    let at = largest_journal_file(&files);
     let whole = files[at].1.clone();
     for byte in start..whole.len() {
         files[at].1 = whole.clone();
@@ -82,9 +83,9 @@ async fn a_flipped_bit_in_the_last_round_drops_it_and_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_before_the_last_round_takes_one_log_offline_and_is_reported() {
+async fn corruption_before_the_last_commit_takes_one_log_offline() {
     let (mut files, start) = written().await;
-    let at = journal(&files);
+    let at = largest_journal_file(&files);
     let whole = files[at].1.clone();
     // The second batch of log 0.
     let needle = batch_of(1, 100, 3, 1).stamp(1, EPOCH).to_bytes();
@@ -97,8 +98,8 @@ async fn damage_before_the_last_round_takes_one_log_offline_and_is_reported() {
     for byte in [found + 80, found + 3, found - 10] {
         files[at].1 = whole.clone();
         files[at].1[byte] ^= 0x10;
-        let volume = tree(&files).await;
-        let store = store_on(&volume, &empty());
+        let volume = volume_from(&files).await;
+        let store = store_on(&volume, &empty_index());
         let info = open(&store, 2).await.unwrap();
         let [(id, StoreError::Corrupt { path, .. })] = &info.damaged[..] else {
             panic!("{:?}", info.damaged);
@@ -117,19 +118,19 @@ async fn damage_before_the_last_round_takes_one_log_offline_and_is_reported() {
         submit(&store, 1, 4, 5).await.unwrap();
         // The log stays offline for the next owner, and the corrupt file is kept.
         store.close().await.unwrap();
-        let next = store_on(&volume, &empty());
+        let next = store_on(&volume, &empty_index());
         let info = open(&next, 3).await.unwrap();
         assert_eq!(info.damaged.len(), 1);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_in_a_closed_file_stops_reads_of_that_log_only() {
+async fn corruption_in_a_closed_file_affects_only_that_log() {
     let volume = MemoryVolume::new();
-    let store = store_on(&volume, &empty());
+    let store = store_on(&volume, &empty_index());
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
-    add(&store, 1).await;
+    add_log(&store, 0).await;
+    add_log(&store, 1).await;
     for end in 0..20 {
         crate::support::submit_sized(&store, 0, end, 1, 20_000)
             .await
@@ -151,13 +152,13 @@ async fn damage_in_a_closed_file_stops_reads_of_that_log_only() {
         .unwrap();
     for byte in [found + 9000, found - 30] {
         files[at].1[byte] ^= 4;
-        let store = store_on(&tree(&files).await, &empty());
+        let store = store_on(&volume_from(&files).await, &empty_index());
         let info = open(&store, 2).await.unwrap();
         assert_eq!(info.damaged, []);
         assert_eq!(store.read(log(0), 0, 1, i64::MAX).await.unwrap().len(), 1);
-        let damaged = store.read(log(0), 2, 1, i64::MAX).await;
-        let Err(StoreError::Corrupt { path, .. }) = damaged else {
-            panic!("{damaged:?}");
+        let corrupted = store.read(log(0), 2, 1, i64::MAX).await;
+        let Err(StoreError::Corrupt { path, .. }) = corrupted else {
+            panic!("{corrupted:?}");
         };
         assert_eq!(path, files[at].0.as_str());
         assert_eq!(store.read(log(0), 3, 1, i64::MAX).await.unwrap().len(), 1);
@@ -167,26 +168,26 @@ async fn damage_in_a_closed_file_stops_reads_of_that_log_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn random_damage_never_shows_wrong_bytes_and_never_panics() {
+async fn random_corruption_never_serves_wrong_bytes_or_panics() {
     let (files, _) = written().await;
-    let at = journal(&files);
+    let at = largest_journal_file(&files);
     let mut random = fastrand::Rng::with_seed(11);
     let mut opened = 0;
     for round in 0..300 {
-        let mut damaged = files.clone();
+        let mut corrupted = files.clone();
         for _ in 0..random.usize(1..4) {
-            let len = damaged[at].1.len();
+            let len = corrupted[at].1.len();
             match random.u8(0..3) {
-                0 => damaged[at].1[random.usize(..len)] ^= 1 << random.u8(..8),
-                1 => damaged[at].1[random.usize(..len)] = random.u8(..),
+                0 => corrupted[at].1[random.usize(..len)] ^= 1 << random.u8(..8),
+                1 => corrupted[at].1[random.usize(..len)] = random.u8(..),
                 _ => {
                     let from = random.usize(..len);
                     let until = (from + random.usize(1..200)).min(len);
-                    damaged[at].1[from..until].fill(random.u8(..));
+                    corrupted[at].1[from..until].fill(random.u8(..));
                 }
             }
         }
-        let store = store_on(&tree(&damaged).await, &empty());
+        let store = store_on(&volume_from(&corrupted).await, &empty_index());
         let Ok(info) = open(&store, 2).await else {
             continue;
         };
@@ -213,18 +214,18 @@ async fn random_damage_never_shows_wrong_bytes_and_never_panics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_header_of_the_newest_file_is_known_otherwise() {
+async fn corrupt_header_of_the_newest_file_is_rebuilt() {
     let (written, _) = written().await;
-    let at = journal(&written);
-    let whole = store_on(&tree(&written).await, &empty());
+    let at = largest_journal_file(&written);
+    let whole = store_on(&volume_from(&written).await, &empty_index());
     open(&whole, 2).await.unwrap();
     for byte in [3, 11, 17, 30, 63] {
-        let mut damaged = written.clone();
-        damaged[at].1[byte] ^= 0xff;
-        let volume = tree(&damaged).await;
+        let mut corrupted = written.clone();
+        corrupted[at].1[byte] ^= 0xff;
+        let volume = volume_from(&corrupted).await;
         // The second pass covers the case where a newer file exists.
         for instance in 2..4 {
-            let store = store_on(&volume, &empty());
+            let store = store_on(&volume, &empty_index());
             let info = open(&store, instance).await.unwrap();
             assert_eq!(info.damaged, [], "byte {byte}");
             for partition in [0, 1] {
@@ -235,52 +236,52 @@ async fn a_damaged_header_of_the_newest_file_is_known_otherwise() {
         }
         let after = files(&volume).await;
         assert!(
-            after.contains(&damaged[at]),
+            after.contains(&corrupted[at]),
             "byte {byte}: the file is not as it was"
         );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_used_file_without_header_and_checkpoint_is_refused_and_not_touched() {
+async fn file_with_corrupt_header_and_checkpoints_is_rejected_unmodified() {
     let (written, _) = written().await;
-    let at = journal(&written);
+    let at = largest_journal_file(&written);
     let checkpoints = crate::checkpoint::checkpoints(&written[at].1);
     for byte in [3, 17, 30] {
-        let mut damaged = written.clone();
-        damaged[at].1[byte] ^= 0xff;
+        let mut corrupted = written.clone();
+        corrupted[at].1[byte] ^= 0xff;
         // In the first frames of the checkpoints.
         for checkpoint in &checkpoints {
-            damaged[at].1[checkpoint.start + byte] ^= 0xff;
+            corrupted[at].1[checkpoint.start + byte] ^= 0xff;
         }
-        let volume = tree(&damaged).await;
-        let refused = open(&store_on(&volume, &empty()), 2).await;
-        let Err(StoreError::Corrupt { path, why }) = refused else {
-            panic!("byte {byte}: {refused:?}");
+        let volume = volume_from(&corrupted).await;
+        let rejected = open(&store_on(&volume, &empty_index()), 2).await;
+        let Err(StoreError::Corrupt { path, why }) = rejected else {
+            panic!("byte {byte}: {rejected:?}");
         };
-        assert_eq!(path, damaged[at].0.as_str());
+        assert_eq!(path, corrupted[at].0.as_str());
         assert!(why.contains("header"), "{why}");
         let after = files(&volume).await;
         assert!(
-            after.contains(&damaged[at]),
+            after.contains(&corrupted[at]),
             "byte {byte}: the file is not as it was"
         );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newer_format_is_refused_and_not_touched() {
+async fn newer_format_is_rejected_unmodified() {
     let (mut files, _) = written().await;
-    let at = journal(&files);
+    let at = largest_journal_file(&files);
     let header = &mut files[at].1[..64];
     header[11] = 3;
     let crc = crc32c::crc32c(&header[..60]);
     header[60..].copy_from_slice(&crc.to_be_bytes());
-    let volume = tree(&files).await;
+    let volume = volume_from(&files).await;
     let before = volume.fingerprint();
-    let refused = open(&store_on(&volume, &empty()), 2).await;
-    let Err(StoreError::Offline(why)) = refused else {
-        panic!("{refused:?}");
+    let rejected = open(&store_on(&volume, &empty_index()), 2).await;
+    let Err(StoreError::Offline(why)) = rejected else {
+        panic!("{rejected:?}");
     };
     assert!(
         why.contains("format 3") && why.contains(files[at].0.as_str()),

@@ -13,8 +13,8 @@ use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, Ste
 use store_adapter::volume::{Volume, VolumePath};
 
 use crate::support::{
-    EPOCH, SHARD, add, config, files, io, journal, log, open, store_on, submit, submit_sized, tree,
-    until,
+    EPOCH, SHARD, add_log, config, files, io, largest_journal_file, log, open, store_on, submit,
+    submit_sized, until, volume_from,
 };
 
 const BATCHES: i64 = 30;
@@ -35,7 +35,7 @@ async fn written() -> (MemoryVolume, VolumePath) {
     let volume = MemoryVolume::new();
     let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     for end in 0..BATCHES {
         submit_sized(&store, 0, end, 1, 20_000).await.unwrap();
     }
@@ -65,7 +65,7 @@ impl StepHook for Unreadable {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_that_fails_is_counted_and_may_go_better_later() {
+async fn failed_read_is_counted_and_retriable() {
     let (volume, first) = written().await;
     let unreadable = Arc::new(Unreadable::default());
     let mount = volume.mount(Arc::clone(&unreadable) as Arc<dyn StepHook>, None);
@@ -116,7 +116,7 @@ async fn a_stale_handle_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_is_gone_is_damage_with_its_path() {
+async fn missing_file_is_reported_as_corrupt_with_its_path() {
     let (volume, first) = written().await;
     let (store, counters) = store(&volume);
     open(&store, 2).await.unwrap();
@@ -136,12 +136,12 @@ async fn a_file_that_is_gone_is_damage_with_its_path() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_another_owner_removed_is_no_damage() {
+async fn file_removed_by_a_new_owner_is_not_corruption() {
     let (volume, first) = written().await;
     let (store, counters) = store(&volume);
     open(&store, 2).await.unwrap();
-    let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-    open(&taker, 3).await.unwrap();
+    let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    open(&new_owner, 3).await.unwrap();
     io(async move { volume.remove(&first).await })
         .await
         .unwrap();
@@ -154,32 +154,32 @@ async fn a_file_that_another_owner_removed_is_no_damage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_left_of_a_damaged_log_is_read_offline() {
+async fn intact_batches_of_a_corrupt_log_are_readable_offline() {
     let volume = MemoryVolume::new();
     let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     for end in 0..5 {
         submit(&store, 0, end, 1).await.unwrap();
     }
     let mut files = files(&volume).await;
-    let at = journal(&files);
+    let at = largest_journal_file(&files);
     let needle = batch_of(1, 100, 3, 1).stamp(2, EPOCH).to_bytes();
     let mut places = files[at].1.windows(needle.len());
     let found = places.position(|window| window == needle).unwrap();
     // In the records, in the batch's header, in the frame's header.
     for byte in [found + 80, found + 3, found - 10] {
         files[at].1[byte] ^= 0x10;
-        let volume = Arc::new(tree(&files).await);
-        let (before, error, behind, after) = io(async move {
+        let volume = Arc::new(volume_from(&files).await);
+        let (before, error, next_intact, after) = io(async move {
             let shard = OfflineShard::read(volume, SHARD).await.unwrap();
             assert!(shard.logs().all(|log| log.damaged.is_some()));
             let before = shard.batches(log(0), 0).await.unwrap();
             let error = shard.batches(log(0), 2).await;
-            let behind = shard.next_intact_offset(log(0), 2).await;
+            let next_intact = shard.next_intact_offset(log(0), 2).await;
             let after = shard.batches(log(0), 3).await.unwrap();
             assert_eq!(shard.next_intact_offset(log(0), 4).await, None);
-            (before, error, behind, after)
+            (before, error, next_intact, after)
         })
         .await;
         let offsets = |batches: &[store_adapter::store::StoredBatch]| {
@@ -191,24 +191,24 @@ async fn what_is_left_of_a_damaged_log_is_read_offline() {
             matches!(error, Err(StoreError::Corrupt { .. })),
             "{error:?}"
         );
-        assert_eq!(behind, Some(3));
+        assert_eq!(next_intact, Some(3));
         assert_eq!(offsets(&after), [3, 4]);
         files[at].1[byte] ^= 0x10;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newest_file_that_ends_before_what_the_index_knows_is_damaged() {
+async fn newest_file_shorter_than_the_index_is_reported_corrupt() {
     let (volume, index) = (MemoryVolume::new(), Arc::new(MemoryIndex::new()));
     let store = store_on(&volume, &index);
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     submit_sized(&store, 0, 0, 1, 100_000).await.unwrap();
     until("indexed", async || !index.scan(b"").unwrap().is_empty()).await;
     let mut files = files(&volume).await;
-    let at = journal(&files);
+    let at = largest_journal_file(&files);
     files[at].1.truncate(50_000);
-    let (cut, config) = (Arc::new(tree(&files).await), config());
+    let (cut, config) = (Arc::new(volume_from(&files).await), config());
     let counters = Arc::clone(&config.counters);
     let store = JournalStore::new(Env::real(), cut, index, config);
     open(&store, 2).await.unwrap();

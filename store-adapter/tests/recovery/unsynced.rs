@@ -10,12 +10,12 @@ use store_adapter::volume::VolumePath;
 use store_adapter::volume::memory::MemoryVolume;
 
 use crate::support::{
-    EPOCH, add, add_two_with_rounds, config, files, journal, log, open, read_all, submit,
-    submit_sized, tree,
+    EPOCH, add_log, config, files, largest_journal_file, log, open, populate_two_logs, read_all,
+    submit, submit_sized, volume_from,
 };
 
 /// Maximum commits per file, given the segment size in [`unsynced`].
-const ROUNDS_A_FILE: i64 = 4;
+const COMMITS_PER_FILE: i64 = 4;
 const BYTES: usize = 20_000;
 
 fn unsynced(volume: &MemoryVolume, index: &Arc<MemoryIndex>) -> JournalStore {
@@ -31,7 +31,7 @@ fn unsynced(volume: &MemoryVolume, index: &Arc<MemoryIndex>) -> JournalStore {
 /// A power cut loses only the tail of the acknowledged data. No log becomes corrupt, and closed
 /// files are intact.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_power_cut_takes_the_end_and_no_more() {
+async fn power_cut_loses_only_the_tail() {
     let mut lost = 0;
     for seed in 0..24 {
         let volume = MemoryVolume::new();
@@ -40,8 +40,8 @@ async fn a_power_cut_takes_the_end_and_no_more() {
         let mut ends = [0, 0];
         let store = unsynced(&volume, &kept);
         open(&store, 1).await.unwrap();
-        add(&store, 0).await;
-        add(&store, 1).await;
+        add_log(&store, 0).await;
+        add_log(&store, 1).await;
         store.close().await.unwrap();
         for instance in 2..6 {
             let what = format!("seed {seed}, instance {instance}");
@@ -67,7 +67,7 @@ async fn a_power_cut_takes_the_end_and_no_more() {
                 *end = left;
                 store.acquire(log(partition), EPOCH).await.unwrap();
             }
-            assert!(gone <= ROUNDS_A_FILE, "{what}: {gone}");
+            assert!(gone <= COMMITS_PER_FILE, "{what}: {gone}");
             lost += gone;
             for round in 0..8 + seed % 5 {
                 let partition = u32::try_from(round % 2).unwrap();
@@ -88,7 +88,7 @@ async fn a_power_cut_takes_the_end_and_no_more() {
 async fn killed() -> Vec<(VolumePath, Vec<u8>)> {
     let volume = MemoryVolume::new();
     let store = unsynced(&volume, &Arc::default());
-    add_two_with_rounds(&store).await;
+    populate_two_logs(&store).await;
     files(&volume).await
 }
 
@@ -104,14 +104,14 @@ async fn ends(store: &JournalStore) -> [i64; 2] {
 
 /// An invalid commit marks where the power cut hit, even if later commits are intact.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_round_that_is_not_right_is_the_end() {
+async fn invalid_commit_marks_the_end_of_the_journal() {
     let mut files = killed().await;
-    let at = journal(&files);
+    let at = largest_journal_file(&files);
     let needle = batch_of(1, 100, 3, 1).stamp(1, EPOCH).to_bytes();
     let mut places = files[at].1.windows(needle.len());
     let found = places.position(|window| window == needle).unwrap();
     files[at].1[found + 80] ^= 1;
-    let volume = tree(&files).await;
+    let volume = volume_from(&files).await;
     let store = unsynced(&volume, &Arc::default());
     let info = open(&store, 2).await.unwrap();
     assert_eq!(info.damaged, []);
@@ -126,16 +126,16 @@ async fn a_round_that_is_not_right_is_the_end() {
 
 /// Checkpoints are always synced, so an invalid one is corruption and not a torn tail.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_checkpoint_that_is_not_right_is_not_the_end() {
+async fn corrupt_checkpoint_does_not_truncate_the_journal() {
     let whole = killed().await;
-    let at = journal(&whole);
+    let at = largest_journal_file(&whole);
     let first = 64;
     // An empty catalogue: a frame and a commit frame.
     let second = first + 64 + 68;
     for byte in [first + 8, second + 8] {
         let mut files = whole.clone();
         files[at].1[byte] ^= 1;
-        let store = unsynced(&tree(&files).await, &Arc::default());
+        let store = unsynced(&volume_from(&files).await, &Arc::default());
         let info = open(&store, 2).await.unwrap();
         assert_eq!((info.damaged, info.dropped_tail_bytes), (vec![], 0));
         assert_eq!(ends(&store).await, [3, 3]);

@@ -14,15 +14,15 @@ use crate::http;
 use crate::wallclock::poll_until;
 
 /// Outlasts the 90 s lease of an NFS client.
-const PATIENCE: Duration = Duration::from_mins(3);
+const TIMEOUT: Duration = Duration::from_mins(3);
 
 /// The brokers, by id.
 #[derive(Debug)]
 pub struct Cluster {
-    /// Also those that are dead or paused.
+    /// Includes dead and paused brokers.
     pub brokers: Vec<Gateway>,
-    /// Those that are dead or paused.
-    away: BTreeSet<usize>,
+    /// IDs of the dead and paused brokers.
+    down: BTreeSet<usize>,
 }
 
 impl Cluster {
@@ -37,7 +37,7 @@ impl Cluster {
         };
         let cluster = Self {
             brokers: (0..3).map(start).collect::<Result<_>>()?,
-            away: BTreeSet::new(),
+            down: BTreeSet::new(),
         };
         cluster.await_balance()?;
         Ok(cluster)
@@ -46,7 +46,7 @@ impl Cluster {
     /// The brokers that are neither dead nor paused.
     pub fn running(&self) -> impl Iterator<Item = &Gateway> {
         let all = self.brokers.iter().enumerate();
-        all.filter_map(|(id, broker)| (!self.away.contains(&id)).then_some(broker))
+        all.filter_map(|(id, broker)| (!self.down.contains(&id)).then_some(broker))
     }
 
     /// The address of a running broker.
@@ -82,7 +82,7 @@ impl Cluster {
         };
         let pace = Duration::from_millis(50);
         ensure!(
-            poll_until(PATIENCE, pace, || self.running().all(is_done)),
+            poll_until(TIMEOUT, pace, || self.running().all(is_done)),
             "{what} did not finish: {:?}\n{:?}\n{}",
             self.status().map(|status| status.to_string()),
             self.running().map(ready).collect::<Vec<_>>(),
@@ -94,7 +94,7 @@ impl Cluster {
     /// Waits until the running brokers are alive and own everything.
     pub fn await_takeover(&self) -> Result<()> {
         self.await_all("the takeover", |id, member| {
-            if self.away.contains(&id) {
+            if self.down.contains(&id) {
                 count(member, "shards") + count(member, "txnSlots") == 0
             } else {
                 member["state"] == "alive" && member["peer"].is_string()
@@ -111,7 +111,7 @@ impl Cluster {
 
     /// Ends a broker with SIGKILL.
     pub fn kill(&mut self, id: usize) -> Result<()> {
-        self.away.insert(id);
+        self.down.insert(id);
         ensure!(
             self.brokers[id].process().is_running()?,
             "broker {id} ended by itself"
@@ -121,7 +121,7 @@ impl Cluster {
 
     /// Ends a broker with SIGTERM.
     pub fn stop(&mut self, id: usize) -> Result<()> {
-        self.away.insert(id);
+        self.down.insert(id);
         let status = self.brokers[id].stop()?;
         ensure!(status.success(), "broker {id} ended with {status}");
         Ok(())
@@ -129,13 +129,13 @@ impl Cluster {
 
     /// Pauses a broker with SIGSTOP.
     pub fn pause(&mut self, id: usize) -> Result<()> {
-        self.away.insert(id);
+        self.down.insert(id);
         self.brokers[id].process().signal(Signal::STOP)
     }
 
     /// Expects the others to take over from a broker that the caller has cut off.
-    pub(crate) fn mark_away(&mut self, id: usize) {
-        self.away.insert(id);
+    pub(crate) fn mark_down(&mut self, id: usize) {
+        self.down.insert(id);
     }
 
     /// Fails if a broker has logged corruption.
@@ -149,7 +149,7 @@ impl Cluster {
 
     /// Resumes the paused brokers, and starts the dead ones.
     pub fn heal(&mut self) -> Result<()> {
-        for id in std::mem::take(&mut self.away) {
+        for id in std::mem::take(&mut self.down) {
             let broker = &mut self.brokers[id];
             if broker.process().is_running()? {
                 broker.process().signal(Signal::CONT)?;

@@ -20,11 +20,11 @@ use crate::servers::{Server, credentials};
 use crate::wallclock::{now, poll_until};
 
 /// How long the gateway may take to print its addresses.
-const STARTUP: Duration = Duration::from_mins(2);
-/// How long its coordinators are awaited, and how long while no slot comes to be answered for.
-const COORDINATORS: Duration = Duration::from_mins(2);
-const COORDINATORS_STILL: Duration = Duration::from_secs(20);
-const PACE: Duration = Duration::from_millis(10);
+const STARTUP_TIMEOUT: Duration = Duration::from_mins(2);
+/// The total wait for the coordinators to load, and the wait while they make no progress.
+const COORDINATORS_TIMEOUT: Duration = Duration::from_mins(2);
+const COORDINATORS_STALL_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How a gateway is started.
 #[derive(Debug, Clone, Default)]
@@ -61,7 +61,7 @@ pub struct Gateway {
     data_dir: PathBuf,
     options: GatewayOptions,
     addresses: Addresses,
-    /// Of its Kafka listener, while it runs and while it does not.
+    /// Reserves the Kafka listener's port, also between restarts.
     _port: Port,
 }
 
@@ -92,28 +92,29 @@ impl Gateway {
         Ok(started)
     }
 
-    /// Awaits that the coordinators answer for what the broker has: before, they say 14. Goes on
-    /// after a while in which nothing changes: what can't be read keeps them from it.
+    /// Waits until the coordinators have loaded their slots and no longer return
+    /// COORDINATOR_LOAD_IN_PROGRESS (14). Gives up when loading stalls, as it does on an unreadable
+    /// file.
     fn await_coordinators(&self) {
         if (self.options.overrides.iter()).any(|it| it == "admin.tls.enable=true") {
             // The client here has no TLS.
             return;
         }
         let mut last = (String::new(), now());
-        let answering = || {
+        let is_ready = || {
             let Ok(ready) = self.get("/readyz?verbose") else {
                 return false;
             };
-            let of_coordinators = |line: &&str| line.starts_with("[~]coordinators ");
-            let Some(waiting) = ready.lines().find(of_coordinators) else {
+            let is_coordinators_line = |line: &&str| line.starts_with("[~]coordinators ");
+            let Some(waiting) = ready.lines().find(is_coordinators_line) else {
                 return true;
             };
             if waiting != last.0 {
                 last = (waiting.to_owned(), now());
             }
-            now() - last.1 > COORDINATORS_STILL
+            now() - last.1 > COORDINATORS_STALL_TIMEOUT
         };
-        poll_until(COORDINATORS, PACE, answering);
+        poll_until(COORDINATORS_TIMEOUT, POLL_INTERVAL, is_ready);
     }
 
     /// The body of a response of the admin port.
@@ -169,7 +170,7 @@ impl Gateway {
         &mut self.process
     }
 
-    /// How its next start is.
+    /// The options for the next restart.
     pub fn options(&mut self) -> &mut GatewayOptions {
         &mut self.options
     }
@@ -183,7 +184,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// The same, but for awaiting that it is up and answers for what it coordinates: see
+    /// Like [`Gateway::restart`], but does not wait for startup or for the coordinators. See
     /// [`Gateway::await_start`].
     pub fn begin_restart(&mut self) -> Result<()> {
         let address = self.address();
@@ -227,8 +228,8 @@ pub fn binary() -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Builds the gateway of this checkout in a profile of cargo's, and names the binary. Where
-/// `$FENCEPOST_RELEASE_BIN` names one, that is the one of the profile `release`.
+/// Builds this checkout's gateway with a cargo profile and returns the binary's path. For
+/// `release`, `$FENCEPOST_RELEASE_BIN` is used instead if it is set.
 pub fn build(profile: &str) -> Result<PathBuf> {
     if profile == "release"
         && let Some(path) = std::env::var_os("FENCEPOST_RELEASE_BIN")
@@ -287,10 +288,10 @@ fn launch(
     command.args(["--override", &format!("listeners=PLAINTEXT://{listen}")]);
     let admin = format!("{}:0", options.ip());
     command.args(["--admin-listen", &admin, "--print-addresses"]);
-    // Records of tests are from whatever year; retention by time is for those that are about it.
+    // Test records have arbitrary timestamps, so tests that need time-based retention enable it.
     command.args(["--override", "log.retention.ms=-1"]);
     for setting in &options.overrides {
-        // As for Apache Kafka, `{listeners}` stands for the usual one.
+        // As for Apache Kafka, `{listeners}` expands to the default listener.
         let setting = setting.replace("{listeners}", &format!("PLAINTEXT://{listen}"));
         command.args(["--override", &setting]);
     }
@@ -301,7 +302,7 @@ fn launch(
     command
         .args(&options.args)
         .envs(options.env.iter().cloned());
-    // The gateway takes every FENCEPOST_* for a setting; these are the kit's own.
+    // The gateway treats every FENCEPOST_* variable as a setting, but these belong to the tests.
     for name in ["FENCEPOST_BIN", "FENCEPOST_CACHE", "FENCEPOST_WIRE_TARGET"] {
         command.env_remove(name);
     }
@@ -316,7 +317,7 @@ fn launch(
 
 /// The addresses that a gateway prints when it is up.
 fn addresses(stdout: &mut ChildStdout, data_dir: &Path) -> Result<Addresses> {
-    let line = read_line(stdout, STARTUP).with_context(|| {
+    let line = read_line(stdout, STARTUP_TIMEOUT).with_context(|| {
         let log = std::fs::read_to_string(log_path(data_dir)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         format!(

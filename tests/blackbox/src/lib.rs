@@ -26,7 +26,7 @@ pub mod txn_tools;
 pub mod wallclock;
 
 /// Prints a line even if the test passes; the test runner captures `println!`.
-pub fn tell(line: &str) {
+pub fn print_uncaptured(line: &str) {
     // One write, so that lines of concurrent tests do not mix.
     let line = format!("{line}\n");
     drop(std::io::stderr().write_all(line.as_bytes()));
@@ -37,7 +37,7 @@ pub fn tell(line: &str) {
 pub fn skip(reason: &str) {
     let thread = std::thread::current();
     let test = thread.name().unwrap_or("unnamed");
-    tell(&format!("SKIPPED {test}: {reason}"));
+    print_uncaptured(&format!("SKIPPED {test}: {reason}"));
 }
 
 /// The number in an environment variable, or `default` if it is not set.

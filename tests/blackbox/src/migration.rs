@@ -11,7 +11,7 @@ use crate::gatewayproc::binary;
 use crate::process::Process;
 use crate::raw::batch::{BatchSpec, Record, seal};
 use crate::raw::ops;
-use crate::raw::route::{self, Duty};
+use crate::raw::route::{self, Role};
 
 /// The topic config that makes a topic take imports.
 pub const MIRROR: &str = "fencepost.mirror.source=test/test";
@@ -122,7 +122,7 @@ impl Log {
         topic: &str,
         start: i64,
     ) -> Result<PartitionProduceResponse> {
-        let mut leader = route::connect(bootstrap, Duty::Partition(topic, 0)).await?;
+        let mut leader = route::connect(bootstrap, Role::Partition(topic, 0)).await?;
         let id = ops::metadata(&mut leader, topic).await?.topics[0].topic_id;
         let mut data =
             PartitionProduceData::default().with_records(Some(self.bytes.clone().into()));

@@ -1,5 +1,4 @@
-//! A broker process: what it uses, and how it ends. Killed when its handle is dropped. And ports
-//! for brokers.
+//! Child processes, with their resource usage and shutdown, and ports for brokers.
 
 #![allow(
     clippy::cast_precision_loss,
@@ -19,11 +18,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::wallclock::{now, poll_until};
 
 /// How long a broker may take to end after SIGTERM.
-const DRAIN: Duration = Duration::from_mins(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_mins(1);
 /// Longest line that is read of a child, in bytes.
 const LINE_LEN_MAX: usize = 64 * 1024;
-/// Ports below the range that the kernel gives away: while a broker is not running, nobody is given
-/// its port, and no client that dials it is given it as its own and meets itself.
+/// Below the ephemeral range. While a broker is down, the kernel therefore assigns its port to no
+/// other socket, and a reconnecting client cannot connect to itself.
 const PORTS: std::ops::Range<u16> = 20_000..30_000;
 
 /// Where downloads and builds of the kit are kept: `$FENCEPOST_CACHE`, else `.cache` in the
@@ -40,12 +39,12 @@ pub fn repository() -> PathBuf {
     root
 }
 
-/// A TCP port of 127.0.0.1 on which nobody listens, and that [`free_port`] gives to nobody else, in
-/// any process, until this is dropped.
+/// An unused TCP port of 127.0.0.1. Until this is dropped, [`free_port`] does not return it again
+/// in any process.
 #[derive(Debug)]
 pub struct Port {
     number: u16,
-    /// The UDP port of the same number, for which nobody here has a use.
+    /// The UDP port of the same number, which serves as a lock between processes.
     _held: UdpSocket,
 }
 
@@ -56,7 +55,7 @@ impl Port {
     }
 }
 
-/// A port for a broker, or one on which nobody listens.
+/// Reserves a port for a broker, or for a test that needs one without a listener.
 ///
 /// # Errors
 /// If none is found.
@@ -111,7 +110,7 @@ impl Process {
     pub fn cpu_seconds(&self) -> Result<f64> {
         let path = format!("/proc/{}/stat", self.pid());
         let stat = std::fs::read_to_string(&path).context(path)?;
-        // The name in parentheses may hold anything; fields are counted behind its end.
+        // The name in parentheses may contain anything, so fields are counted after it.
         let (_, fields) = stat.rsplit_once(')').context("no name in /proc stat")?;
         let mut fields = fields.split_whitespace().skip(11);
         let mut ticks = 0_u64;
@@ -153,14 +152,14 @@ impl Process {
     pub fn terminate(&mut self) -> Result<ExitStatus> {
         self.signal(Signal::TERM)?;
         let mut status = None;
-        let ended = poll_until(DRAIN, Duration::from_millis(5), || {
+        let ended = poll_until(SHUTDOWN_TIMEOUT, Duration::from_millis(5), || {
             status = self.child.try_wait().transpose();
             status.is_some()
         });
         match status {
             Some(status) if ended => status.context("wait"),
             _ => bail!(
-                "process {} did not end within {DRAIN:?} of SIGTERM",
+                "process {} did not end within {SHUTDOWN_TIMEOUT:?} of SIGTERM",
                 self.pid()
             ),
         }
@@ -175,7 +174,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself; there is nobody left to tell if it can't be reaped.
+        // It may have exited already, and `drop` cannot report errors.
         self.child.kill().ok();
         self.child.wait().ok();
     }
@@ -188,10 +187,10 @@ pub fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// The next line that a child prints, without its end; nothing behind it is read. An error when
-/// none comes within `patience`, and when the child closes its output instead.
-pub fn read_line(stdout: &mut ChildStdout, patience: Duration) -> Result<String> {
-    let end = now() + patience;
+/// Reads the child's next line, without the newline and without reading past it. Fails on a
+/// timeout, or if the child closes its output.
+pub fn read_line(stdout: &mut ChildStdout, timeout: Duration) -> Result<String> {
+    let end = now() + timeout;
     let mut line = Vec::new();
     while line.len() < LINE_LEN_MAX {
         let left = end.saturating_duration_since(now());
@@ -201,7 +200,7 @@ pub fn read_line(stdout: &mut ChildStdout, patience: Duration) -> Result<String>
         };
         let mut ready = [PollFd::new(stdout, PollFlags::IN)];
         if poll(&mut ready, Some(&wait))? == 0 {
-            bail!("no line within {patience:?}");
+            bail!("no line within {timeout:?}");
         }
         let mut byte = [0];
         if stdout.read(&mut byte)? == 0 {

@@ -46,7 +46,7 @@ pub fn certificates(dir: &Path) {
     assert!(made.status.success(), "{made:?}");
 }
 
-/// A broker with an authorizer. On its usual plaintext listener, everybody is a super user.
+/// A broker with an authorizer. Every client of its plaintext listener is a super user.
 #[derive(Debug)]
 pub struct Secured {
     /// Keys and values for the broker.

@@ -1,4 +1,4 @@
-//! `fencepost txn` and Kafka's `kafka-transactions`, run against a broker, in the same words.
+//! Runs `fencepost txn` and Kafka's `kafka-transactions`, and parses both into comparable rows.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Output};
@@ -16,22 +16,22 @@ pub const TRANSACTIONS: &str = "org.apache.kafka.tools.TransactionsCommand";
 pub type Line = BTreeMap<String, String>;
 
 /// Runs Kafka's tool. Blocks.
-pub fn run_kafkas(address: &str, args: &str) -> Result<Output> {
+pub fn run_kafka_tool(address: &str, args: &str) -> Result<Output> {
     let mut command = oracle::tool(&oracle::class_path()?, TRANSACTIONS);
     command.args(["--bootstrap-server", address]);
     Ok(command.args(args.split_whitespace()).output()?)
 }
 
-/// Runs ours. Blocks.
-pub fn run_ours(address: &str, args: &str) -> Result<Output> {
+/// Runs `fencepost txn`. Blocks.
+pub fn run_fencepost_tool(address: &str, args: &str) -> Result<Output> {
     let mut command = Command::new(binary()?);
     command.args(["txn", "--bootstrap-server", address]);
     command.args(["--timeout", "60000"]);
     Ok(command.args(args.split_whitespace()).output()?)
 }
 
-/// The table that Kafka's tool prints. Cells that are empty are left out.
-pub fn kafkas_lines(printed: &str) -> Vec<Line> {
+/// Parses the table that Kafka's tool prints, omitting empty cells.
+pub fn parse_kafka_table(printed: &str) -> Vec<Line> {
     let mut lines = printed.lines().map(|line| {
         let cells = line.split('\t').map(|cell| cell.trim().to_owned());
         cells.filter(|cell| !cell.is_empty()).collect::<Vec<_>>()
@@ -43,43 +43,44 @@ pub fn kafkas_lines(printed: &str) -> Vec<Line> {
         .collect()
 }
 
-/// Rows of JSON in the words of Kafka's tables: `None` is nothing. Keys stay as they are.
+/// Parses JSON rows, formatting the values as Kafka's tables do. Keys are unchanged.
 pub fn json_lines(json: &[u8]) -> Result<Vec<Line>> {
     let rows: Vec<BTreeMap<String, Value>> = serde_json::from_slice(json)?;
     let line = |row: &BTreeMap<String, Value>| {
         let cells = row.iter();
         cells
-            .map(|(key, value)| (key.clone(), word(value)))
+            .map(|(key, value)| (key.clone(), to_cell(value)))
             .collect()
     };
     Ok(rows.iter().map(line).collect())
 }
 
-/// A value in the words of Kafka's tables.
-pub fn word(value: &Value) -> String {
+/// Formats a value as a cell of Kafka's tables, in which null is `None`.
+pub fn to_cell(value: &Value) -> String {
     match value {
         Value::Null => "None".to_owned(),
         Value::String(text) => text.clone(),
-        Value::Array(list) => list.iter().map(word).collect::<Vec<_>>().join(","),
+        Value::Array(list) => list.iter().map(to_cell).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     }
 }
 
-/// What Kafka's tool says. Blocks.
-pub fn kafkas(address: &str, args: &str) -> Result<Vec<Line>> {
-    let output = run_kafkas(address, args).context("kafka-transactions")?;
+/// Runs Kafka's tool and parses its rows. Blocks.
+pub fn kafka_rows(address: &str, args: &str) -> Result<Vec<Line>> {
+    let output = run_kafka_tool(address, args).context("kafka-transactions")?;
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{args}: {errors}");
-    Ok(kafkas_lines(&String::from_utf8_lossy(&output.stdout)))
+    Ok(parse_kafka_table(&String::from_utf8_lossy(&output.stdout)))
 }
 
-/// What ours says. Blocks.
-pub fn ours(address: &str, args: &str) -> Result<Vec<Line>> {
-    let output = run_ours(address, &format!("{args} --format json"))?;
+/// Runs `fencepost txn` and parses its rows. Blocks.
+pub fn fencepost_rows(address: &str, args: &str) -> Result<Vec<Line>> {
+    let output = run_fencepost_tool(address, &format!("{args} --format json"))?;
     rows_of(args, &output)
 }
 
-/// The rows of JSON that ours has printed. What hangs is a finding: exit code 1.
+/// Parses the JSON rows of `fencepost txn`. The exit code must be 1 if `find-hanging` found a
+/// transaction, and 0 otherwise.
 pub fn rows_of(args: &str, output: &Output) -> Result<Vec<Line>> {
     let errors = String::from_utf8_lossy(&output.stderr);
     let rows = json_lines(&output.stdout).with_context(|| format!("{args}: {errors}"))?;

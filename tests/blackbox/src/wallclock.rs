@@ -1,5 +1,4 @@
-//! Real time, for the parts of the kit that measure it or watch other processes. Suites don't
-//! assert on what it says.
+//! Real time, for code that measures it or watches other processes. Tests do not assert on it.
 
 use std::time::{Duration, Instant};
 
@@ -9,24 +8,24 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Calls `ready` every `pace` until it is true; false when it is not within `patience`. For what
-/// announces itself by no event: another process's port or its exit.
+/// Calls `ready` periodically until it returns true, or returns false on timeout. For conditions
+/// that cannot be awaited, such as another process opening its port or exiting.
 #[allow(
     clippy::disallowed_methods,
     reason = "nothing can be awaited in another process"
 )]
-pub fn poll_until(patience: Duration, pace: Duration, mut ready: impl FnMut() -> bool) -> bool {
-    let end = now() + patience;
+pub fn poll_until(timeout: Duration, interval: Duration, mut ready: impl FnMut() -> bool) -> bool {
+    let end = now() + timeout;
     while !ready() {
         if now() >= end {
             return false;
         }
-        std::thread::sleep(pace);
+        std::thread::sleep(interval);
     }
     true
 }
 
-/// Waits out a part of a seeded schedule, or the gap between two looks at another process.
+/// Sleeps for a step of a seeded schedule, or between two polls of another process.
 #[allow(
     clippy::disallowed_methods,
     reason = "the schedule is the test's input; nothing can be awaited in another process"

@@ -4,8 +4,8 @@
 //! `consume BOOTSTRAP TOPIC PARTITIONS COUNT` reads every partition from its start, without a
 //! group, until COUNT records have come, and prints `partition TAB offset TAB key TAB value`;
 //! `group BOOTSTRAP TOPIC GROUP STRATEGY [INSTANCE]` is a member of a group until standard input
-//! ends, in the words of `tests/clients/README.md`; with INSTANCE a static one. The STRATEGY
-//! `consumer` is the protocol by which the group coordinator assigns.
+//! ends, and prints the lines that `tests/clients/README.md` defines. INSTANCE makes it a static
+//! member. The STRATEGY `consumer` selects the consumer protocol (KIP-848).
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -57,7 +57,7 @@ fn main() -> anyhow::Result<()> {
     }
 }
 
-/// Settings that outlive a broker that is away for a moment.
+/// Settings with short backoffs, to recover quickly from a broker restart.
 fn patient(bootstrap: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
     config
@@ -173,7 +173,7 @@ fn consume(bootstrap: &str, topic: &str, partitions: i32, count: u64) -> anyhow:
     Ok(out.flush()?)
 }
 
-/// Whether it only says that the broker can't be reached: the client tries again by itself.
+/// Whether the error only means that the broker is unreachable, which the client retries itself.
 fn is_away(error: &KafkaError) -> bool {
     use RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure, OperationTimedOut};
     let away = [AllBrokersDown, BrokerTransportFailure, OperationTimedOut];
@@ -187,7 +187,7 @@ const BATCH: usize = 200;
 /// How long a batch may take to fill.
 const BATCH_PATIENCE: Duration = Duration::from_millis(20);
 
-/// Says what the member was given, before it asks where to begin.
+/// Prints the member's assignment before the member fetches its committed offsets.
 #[derive(Clone)]
 struct Assigned;
 
@@ -219,7 +219,7 @@ fn now_ms() -> u128 {
     since.map_or(0, |since| since.as_millis())
 }
 
-/// Writes whole lines at once, so that a kill leaves no half of one behind the next.
+/// Writes whole lines in one call, so that a kill leaves no partial line in the output.
 fn say(lines: &str) {
     let mut out = std::io::stdout().lock();
     out.write_all(lines.as_bytes())
@@ -275,15 +275,15 @@ fn member(
         }
         match consumer.commit(&list, CommitMode::Sync) {
             Ok(()) => say(&each(&format!("committed\t{}", now_ms()))),
-            // Another member has the partitions now, or the broker is away: who reads on from
-            // the last commit reads these again.
+            // Another member owns the partitions now, or the broker is down. The consumer that
+            // resumes from the last commit reads these records again.
             Err(error) => complain(&error),
         }
     }
     Ok(())
 }
 
-/// What came within the patience, as lines, and the next offset of each partition.
+/// Polls a batch of records, and returns them as lines with the next offset of each partition.
 fn batch(consumer: &BaseConsumer<Assigned>) -> anyhow::Result<(String, BTreeMap<i32, i64>)> {
     let (mut lines, mut ends) = (String::new(), BTreeMap::new());
     for _ in 0..BATCH {

@@ -15,11 +15,11 @@ use super::table::Table;
 use super::warm_up::warm_up;
 use super::{Args, hint_filter, transactions};
 use crate::cluster::Cluster;
-use crate::flights::wall::pause;
+use crate::flights::deadline::pause;
 use crate::gatewayproc::{self, Gateway, GatewayOptions};
 use crate::process::free_port;
 use crate::raw::batch::{BatchSpec, Record};
-use crate::raw::route::{self, Duty};
+use crate::raw::route::{self, Role};
 use crate::raw::{RawClient, ops};
 
 const PARTITIONS: u16 = 1_000;
@@ -65,7 +65,7 @@ impl Load {
         let batch = batch.build();
         self.runtime.block_on(async {
             for partition in 0..i32::from(PARTITIONS) {
-                let duty = Duty::Partition("wide", partition);
+                let duty = Role::Partition("wide", partition);
                 let mut left = 5;
                 while left > 0 {
                     let mut leader = route::connect(&self.address, duty).await?;

@@ -12,7 +12,7 @@ use super::cluster::Load;
 use super::driver::Workload;
 use super::table::Table;
 use super::warm_up::warm_up;
-use crate::flights::wall::{Deadline, pause};
+use crate::flights::deadline::{Deadline, pause};
 use crate::gatewayproc::{self, Gateway, GatewayOptions};
 use crate::raw::batch::{BatchSpec, Record};
 use crate::raw::{RawClient, group, ops, txn};
@@ -42,7 +42,7 @@ const REFRESH: Duration = Duration::from_secs(2);
 async fn fill(address: &str) -> Result<()> {
     let client = &mut RawClient::connect(address).await?;
     let ids: Vec<_> = (0..100_000).map(|n| format!("id-{n}")).collect();
-    let sessions = txn::begin_all(client, &ids, 900_000).await?;
+    let sessions = txn::init_producer_ids(client, &ids, 900_000).await?;
     for (n, (id, session)) in ids.iter().zip(sessions).take(TOPICS).enumerate() {
         let (topic, partitions) = (format!("topic-{n}"), 0..i32::from(PARTITIONS));
         let batch = BatchSpec {

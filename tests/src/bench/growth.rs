@@ -149,7 +149,9 @@ fn grow(
 /// Creates transactional IDs or groups.
 async fn create(client: &mut RawClient, dimension: Dimension, names: &[String]) -> Result<()> {
     if let Dimension::Ids = dimension {
-        return txn::begin_all(client, names, 60_000).await.map(drop);
+        return txn::init_producer_ids(client, names, 60_000)
+            .await
+            .map(drop);
     }
     for name in names {
         commits::send(client, name, 1).await?;

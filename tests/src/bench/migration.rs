@@ -15,8 +15,8 @@ use tokio::runtime::Runtime;
 use super::Args;
 use super::MIB_BYTES;
 use super::table::Table;
-use crate::flights::child::{Running, Streams};
-use crate::flights::wall::{Deadline, pause};
+use crate::flights::child::{ChildProcess, Streams};
+use crate::flights::deadline::{Deadline, pause};
 use crate::gatewayproc::{self, Gateway, GatewayOptions};
 use crate::oracle::{KafkaNode, OracleOptions, class_path};
 use crate::process::Process;
@@ -146,7 +146,7 @@ impl Source {
                 "org.apache.kafka.connect.mirror.MirrorMaker",
             ])
             .arg(file);
-        let running = Running::start("mirror-maker", command, Streams::Fed, dir)?;
+        let running = ChildProcess::start("mirror-maker", command, Streams::StdinPiped, dir)?;
         let copied = async || {
             let ends = ops::list_offsets(
                 &mut RawClient::connect(target).await?,

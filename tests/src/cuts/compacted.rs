@@ -7,8 +7,8 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use kafka_protocol::messages::ProduceRequest;
 
-use super::book::{Sent, number_of, timestamp_of};
-use super::load::{Desk, PRODUCE_VERSION, answer, sent};
+use super::ledger::{Sent, number_of, timestamp_of};
+use super::load::{PRODUCE_VERSION, Shared, produce_result, sent};
 use crate::raw::batch::{BatchSpec, HEADER_LEN, Record};
 use crate::raw::fetch::Stored;
 use crate::raw::{RawClient, ops};
@@ -35,14 +35,14 @@ pub(super) struct Compacted {
     /// Indexed by batch number.
     sent: Vec<Sent>,
     /// Batch numbers by offset, for batches that were acknowledged or fetched.
-    promised: BTreeMap<i64, usize>,
+    confirmed: BTreeMap<i64, usize>,
     /// Offsets of such records that compaction has removed.
-    gone: BTreeSet<i64>,
+    removed: BTreeSet<i64>,
 }
 
 impl Compacted {
-    fn promise(&mut self, number: usize, offset: i64) -> Result<()> {
-        let before = self.promised.insert(offset, number);
+    fn confirm(&mut self, number: usize, offset: i64) -> Result<()> {
+        let before = self.confirmed.insert(offset, number);
         ensure!(
             before.is_none_or(|before| before == number),
             "batches {number} and {before:?} were both promised at {offset}"
@@ -51,13 +51,13 @@ impl Compacted {
     }
 
     /// The number of confirmed records that compaction removed in favor of newer ones.
-    pub(super) fn gone(&self) -> usize {
-        self.gone.len()
+    pub(super) fn removed(&self) -> usize {
+        self.removed.len()
     }
 
     /// Checks the complete recovered log, whose end offset is `end`.
     pub(super) fn check(&mut self, found: &[Stored], end: i64) -> Result<()> {
-        let (mut next, mut there, mut newest) = (0, BTreeSet::new(), [-1; KEYS]);
+        let (mut next, mut present, mut newest) = (0, BTreeSet::new(), [-1; KEYS]);
         for stored in found {
             ensure!(stored.base >= next, "{} behind {next}", stored.base);
             next = stored.last + 1;
@@ -67,25 +67,28 @@ impl Compacted {
             }
             let number = number_of(stored)?;
             let known = self.sent.get(number).copied();
-            let is = Sent {
+            let actual = Sent {
                 crc: stored.crc,
                 len: stored.bytes.len(),
             };
-            ensure!(known == Some(is), "at {next}: {is:?} is not {known:?}");
-            self.promise(number, stored.base)?;
-            there.insert(stored.base);
+            ensure!(
+                known == Some(actual),
+                "at {next}: {actual:?} is not {known:?}"
+            );
+            self.confirm(number, stored.base)?;
+            present.insert(stored.base);
             newest[number % KEYS] = stored.base;
         }
         ensure!(next == end, "the log ends at {end}, its batches at {next}");
-        for (offset, number) in &self.promised {
-            if there.contains(offset) {
+        for (offset, number) in &self.confirmed {
+            if present.contains(offset) {
                 continue;
             }
             ensure!(
                 newest[number % KEYS] > *offset,
                 "batch {number} was promised at {offset}, and is lost"
             );
-            self.gone.insert(*offset);
+            self.removed.insert(*offset);
         }
         Ok(())
     }
@@ -105,11 +108,11 @@ fn batch(number: usize) -> Bytes {
 }
 
 /// Appends records sequentially. These acknowledgements do not count toward a cycle's target.
-pub(super) async fn produce(desk: Desk) -> Result<()> {
-    let mut client = RawClient::connect(&desk.address).await?;
+pub(super) async fn produce(shared: Shared) -> Result<()> {
+    let mut client = RawClient::connect(&shared.address).await?;
     for _ in 0..BATCHES_MAX {
         let (number, batch) = {
-            let compacted = &mut desk.book.lock().compacted;
+            let compacted = &mut shared.ledger.lock().compacted;
             let number = compacted.sent.len();
             let batch = batch(number);
             compacted.sent.push(sent(&batch));
@@ -119,10 +122,10 @@ pub(super) async fn produce(desk: Desk) -> Result<()> {
         let response = client
             .call::<ProduceRequest>(&request, PRODUCE_VERSION)
             .await?;
-        match answer(&response).context("no answer")? {
+        match produce_result(&response).context("no answer")? {
             (0, base) => {
-                let promised = desk.book.lock().compacted.promise(number, base);
-                desk.judge(promised)?;
+                let result = shared.ledger.lock().compacted.confirm(number, base);
+                shared.record_violation(result)?;
             }
             (code, _) => bail!("Produce {TOPIC}: {code}"),
         }

@@ -19,9 +19,9 @@ use crate::wallclock::poll_until;
 const IMAGE_LEN: u64 = 512 << 20;
 /// Size of the tmpfs that holds the image, including overhead.
 const MEMORY_MIB: u32 = 520;
-const PACE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// How long to wait for the helper's reply, or to retry an unmount.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 /// Waits for a line, then calls `EXT4_IOC_SHUTDOWN` (`_IOR('X', 125, u32)`) with
 /// `EXT4_GOING_FLAGS_NOLOGFLUSH` (2). It is in Perl because an ioctl would need `unsafe` in Rust.
 const HELPER: &str = r#"
@@ -74,7 +74,7 @@ impl CutDisk {
     }
 
     /// A directory outside the disk, which power cuts do not affect.
-    pub fn beside(&self) -> &Path {
+    pub fn host_dir(&self) -> &Path {
         self.dir.path()
     }
 
@@ -109,8 +109,8 @@ impl CutDisk {
     pub fn cut(&mut self) -> Result<()> {
         let helper = self.helper.as_mut().context("it is not mounted")?;
         helper.stdin.write_all(b"\n")?;
-        let said = read_line(&mut helper.stdout, PATIENCE)?;
-        ensure!(said == "cut", "EXT4_IOC_SHUTDOWN {said}");
+        let reply = read_line(&mut helper.stdout, TIMEOUT)?;
+        ensure!(reply == "cut", "EXT4_IOC_SHUTDOWN {reply}");
         Ok(())
     }
 
@@ -119,7 +119,7 @@ impl CutDisk {
         self.close_helper();
         // Retry, because another process may briefly open a file.
         let mut outcome = Ok(());
-        poll_until(PATIENCE, PACE, || {
+        poll_until(TIMEOUT, RETRY_BACKOFF, || {
             outcome = run(Command::new("umount").arg(self.path("disk")));
             outcome.is_ok()
         });
@@ -161,8 +161,8 @@ impl Helper {
             stdin,
             stdout,
         };
-        let said = read_line(&mut helper.stdout, PATIENCE)?;
-        ensure!(said == "ready", "the helper said {said}");
+        let reply = read_line(&mut helper.stdout, TIMEOUT)?;
+        ensure!(reply == "ready", "the helper said {reply}");
         Ok(helper)
     }
 }
@@ -171,8 +171,8 @@ fn run(command: &mut Command) -> Result<()> {
     let output = command.stdin(Stdio::null()).output();
     let output = output.with_context(|| format!("{command:?}"))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("{command:?}: {}: {said}", output.status);
+        let reply = String::from_utf8_lossy(&output.stderr);
+        bail!("{command:?}: {}: {reply}", output.status);
     }
     Ok(())
 }

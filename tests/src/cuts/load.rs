@@ -12,8 +12,8 @@ use kafka_protocol::messages::{
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::book::{Book, Sent, timestamp_of};
-use super::{DATA, DECIDED, GROUP, SIZES, TRANSACTIONAL_ID};
+use super::ledger::{Ledger, Sent, timestamp_of};
+use super::{DATA, GROUP, SIZES, TRANSACTIONAL_ID, TXN_TOPIC};
 use crate::raw::batch::{BatchSpec, CRC_AT, CRC_FROM, Record};
 use crate::raw::txn::{self, Dialect};
 use crate::raw::{RawClient, fetch, group, ops};
@@ -30,28 +30,28 @@ pub(super) const PRODUCE_VERSION: i16 = 9;
 const TRIES: u32 = 1000;
 /// COORDINATOR_LOAD_IN_PROGRESS (14), COORDINATOR_NOT_AVAILABLE (15), NOT_COORDINATOR (16),
 /// NOT_ENOUGH_REPLICAS (19) and CONCURRENT_TRANSACTIONS (51).
-const PASSES: [i16; 5] = [14, 15, 16, 19, 51];
-const PACE: Duration = Duration::from_millis(5);
+const RETRIABLE: [i16; 5] = [14, 15, 16, 19, 51];
+const RETRY_BACKOFF: Duration = Duration::from_millis(5);
 
 /// State shared by the clients.
 #[derive(Debug, Clone)]
-pub(super) struct Desk {
+pub(super) struct Shared {
     pub(super) address: String,
-    pub(super) book: Arc<Mutex<Book>>,
+    pub(super) ledger: Arc<Mutex<Ledger>>,
     /// Counts acknowledgements.
     pub(super) acks: watch::Sender<u64>,
 }
 
-impl Desk {
-    fn promised(&self) {
+impl Shared {
+    fn count_ack(&self) {
         self.acks.send_modify(|acks| *acks += 1);
     }
 
     /// Saves the first failed check, because the clients' own errors are ignored after a kill.
-    pub(super) fn judge(&self, outcome: Result<()>) -> Result<()> {
+    pub(super) fn record_violation(&self, outcome: Result<()>) -> Result<()> {
         if let Err(error) = &outcome {
-            let mut book = self.book.lock();
-            book.problem.get_or_insert_with(|| format!("{error:#}"));
+            let mut ledger = self.ledger.lock();
+            ledger.violation.get_or_insert_with(|| format!("{error:#}"));
         }
         outcome
     }
@@ -85,27 +85,27 @@ pub(super) fn sent(batch: &Bytes) -> Sent {
 }
 
 /// The error code and base offset of the first partition.
-pub(super) fn answer(response: &ProduceResponse) -> Option<(i16, i64)> {
+pub(super) fn produce_result(response: &ProduceResponse) -> Option<(i16, i64)> {
     let partition = response.responses.first()?.partition_responses.first()?;
     Some((partition.error_code, partition.base_offset))
 }
 
-fn added(response: &AddPartitionsToTxnResponse) -> Option<i16> {
+fn add_error_code(response: &AddPartitionsToTxnResponse) -> Option<i16> {
     let topic = response.results_by_topic_v3_and_below.first()?;
     Some(topic.results_by_partition.first()?.partition_error_code)
 }
 
 /// Appends to one partition, several batches at a time.
-pub(super) async fn produce(desk: Desk, seed: u64, partition: usize) -> Result<()> {
-    let mut client = RawClient::connect(&desk.address).await?;
+pub(super) async fn produce(shared: Shared, seed: u64, partition: usize) -> Result<()> {
+    let mut client = RawClient::connect(&shared.address).await?;
     let mut waiting = VecDeque::new();
     let mut left = BATCHES_MAX[partition];
     loop {
         while left > 0 && waiting.len() < WINDOW {
             left -= 1;
-            let number = desk.book.lock().logs[partition].next();
+            let number = shared.ledger.lock().logs[partition].next();
             let batch = batch(seed, partition, number, SIZES[partition]);
-            desk.book.lock().logs[partition].send(sent(&batch));
+            shared.ledger.lock().logs[partition].send(sent(&batch));
             let index = i32::try_from(partition)?;
             let request = ops::produce_request(DATA, index, batch);
             waiting.push_back(number);
@@ -115,27 +115,27 @@ pub(super) async fn produce(desk: Desk, seed: u64, partition: usize) -> Result<(
             return Ok(());
         };
         let (_, response) = client.receive::<ProduceRequest>(PRODUCE_VERSION).await?;
-        let Some((0, base)) = answer(&response) else {
+        let Some((0, base)) = produce_result(&response) else {
             continue;
         };
-        let promised = desk.book.lock().logs[partition].acknowledged(number, base);
-        desk.judge(promised)?;
-        desk.promised();
+        let result = shared.ledger.lock().logs[partition].acknowledged(number, base);
+        shared.record_violation(result)?;
+        shared.count_ack();
     }
 }
 
 /// Follows all partitions from `ends` on.
-pub(super) async fn consume(desk: Desk, mut ends: Vec<(i32, i64)>) -> Result<()> {
-    let mut client = RawClient::connect(&desk.address).await?;
+pub(super) async fn consume(shared: Shared, mut ends: Vec<(i32, i64)>) -> Result<()> {
+    let mut client = RawClient::connect(&shared.address).await?;
     loop {
-        for answer in fetch::fetch(&mut client, DATA, &ends, 200, 1 << 20).await? {
-            if answer.error_code != 0 {
+        for response in fetch::fetch(&mut client, DATA, &ends, 200, 1 << 20).await? {
+            if response.error_code != 0 {
                 continue;
             }
-            for stored in fetch::batches(&answer.records)? {
-                let index = usize::try_from(answer.partition)?;
-                let shown = desk.book.lock().logs[index].shown(&stored);
-                desk.judge(shown)?;
+            for stored in fetch::batches(&response.records)? {
+                let index = usize::try_from(response.partition)?;
+                let result = shared.ledger.lock().logs[index].fetched(&stored);
+                shared.record_violation(result)?;
                 ends[index].1 = stored.last + 1;
             }
         }
@@ -143,20 +143,24 @@ pub(super) async fn consume(desk: Desk, mut ends: Vec<(i32, i64)>) -> Result<()>
 }
 
 /// Runs transactions sequentially, and aborts every third.
-pub(super) async fn transact(desk: Desk, session: txn::Session, dialect: Dialect) -> Result<()> {
-    let mut client = RawClient::connect(&desk.address).await?;
+pub(super) async fn transact(
+    shared: Shared,
+    session: txn::Session,
+    dialect: Dialect,
+) -> Result<()> {
+    let mut client = RawClient::connect(&shared.address).await?;
     let (pid, mut epoch) = session;
-    let mut pace = tokio::time::interval(PACE);
+    let mut pace = tokio::time::interval(RETRY_BACKOFF);
     let mut sequence = 0;
     for round in 0..OTHERS_MAX {
-        let number = desk.book.lock().transactions.begin(round % 3 != 2);
+        let number = shared.ledger.lock().transactions.begin(round % 3 != 2);
         if dialect == Dialect::V1 {
-            let add = txn::add_request(TRANSACTIONAL_ID, (pid, epoch), DECIDED, 0);
+            let add = txn::add_request(TRANSACTIONAL_ID, (pid, epoch), TXN_TOPIC, 0);
             let mut tries = 0;
             loop {
-                match added(&client.call(&add, txn::ADD_VERSION).await?) {
+                match add_error_code(&client.call(&add, txn::ADD_VERSION).await?) {
                     Some(0) => break,
-                    Some(code) if PASSES.contains(&code) && tries < TRIES => tries += 1,
+                    Some(code) if RETRIABLE.contains(&code) && tries < TRIES => tries += 1,
                     other => bail!("AddPartitionsToTxn: {other:?}"),
                 }
                 pace.tick().await;
@@ -170,37 +174,37 @@ pub(super) async fn transact(desk: Desk, session: txn::Session, dialect: Dialect
             timestamp_ms: timestamp_of(number),
             records: vec![Record::value(vec![b't'; 100])],
         };
-        let request = txn::produce_request(TRANSACTIONAL_ID, DECIDED, 0, spec.build());
+        let request = txn::produce_request(TRANSACTIONAL_ID, TXN_TOPIC, 0, spec.build());
         let mut tries = 0;
         loop {
             let response = client.call(&request, dialect.produce_version()).await?;
-            match answer(&response) {
+            match produce_result(&response) {
                 Some((0, _)) => break,
                 // Retrying the same batch is safe, because the broker deduplicates it.
-                Some((code, _)) if PASSES.contains(&code) && tries < TRIES => tries += 1,
+                Some((code, _)) if RETRIABLE.contains(&code) && tries < TRIES => tries += 1,
                 other => bail!("a transactional Produce: {other:?}"),
             }
             pace.tick().await;
         }
-        desk.book.lock().transactions.wrote(number);
-        desk.promised();
+        shared.ledger.lock().transactions.wrote(number);
+        shared.count_ack();
         let commit = round % 3 != 2;
-        desk.book.lock().transactions.asked(number);
+        shared.ledger.lock().transactions.end_requested(number);
         let end = txn::end_request(TRANSACTIONAL_ID, (pid, epoch), commit);
         let mut tries = 0;
         let ended = loop {
-            let answer = client
+            let response = client
                 .call::<EndTxnRequest>(&end, dialect.end_version())
                 .await?;
-            match answer.error_code {
-                0 => break answer,
-                code if PASSES.contains(&code) && tries < TRIES => tries += 1,
+            match response.error_code {
+                0 => break response,
+                code if RETRIABLE.contains(&code) && tries < TRIES => tries += 1,
                 code => bail!("EndTxn: {code}"),
             }
             pace.tick().await;
         };
-        desk.book.lock().transactions.ended(number);
-        desk.promised();
+        shared.ledger.lock().transactions.ended(number);
+        shared.count_ack();
         match dialect {
             Dialect::V1 => sequence += 1,
             Dialect::V2 => epoch = ended.producer_epoch,
@@ -210,36 +214,37 @@ pub(super) async fn transact(desk: Desk, session: txn::Session, dialect: Dialect
 }
 
 /// Commits higher and higher offsets.
-pub(super) async fn commit(desk: Desk) -> Result<()> {
-    let mut client = RawClient::connect(&desk.address).await?;
+pub(super) async fn commit(shared: Shared) -> Result<()> {
+    let mut client = RawClient::connect(&shared.address).await?;
     for _ in 0..OTHERS_MAX {
         let offset = {
-            let mut book = desk.book.lock();
-            book.committed.1 += 1;
-            book.committed.1
+            let mut ledger = shared.ledger.lock();
+            ledger.committed.1 += 1;
+            ledger.committed.1
         };
         group::commit(&mut client, GROUP, ("", -1), DATA, &[(0, offset)]).await?;
-        desk.book.lock().committed.0 = offset;
-        desk.promised();
+        shared.ledger.lock().committed.0 = offset;
+        shared.count_ack();
     }
     Ok(())
 }
 
 /// Creates and deletes topics, and requests producer IDs.
-pub(super) async fn administer(desk: Desk, round: u32) -> Result<()> {
-    let mut client = RawClient::connect(&desk.address).await?;
+pub(super) async fn administer(shared: Shared, round: u32) -> Result<()> {
+    let mut client = RawClient::connect(&shared.address).await?;
     for number in 0..3 {
         let name = format!("made-{round}-{number}");
-        let made = ops::create_topic(&mut client, &name, 1, &[]).await?;
-        let id = made.topics.first().map(|topic| topic.topic_id);
-        desk.book
+        let created = ops::create_topic(&mut client, &name, 1, &[]).await?;
+        let id = created.topics.first().map(|topic| topic.topic_id);
+        shared
+            .ledger
             .lock()
-            .made
+            .created
             .insert(name.clone(), id.unwrap_or_default());
-        desk.promised();
+        shared.count_ack();
         let (id, _) = ops::init_producer_id(&mut client).await?;
-        let fresh = desk.book.lock().producer_ids.insert(id);
-        desk.judge(if fresh {
+        let fresh = shared.ledger.lock().producer_ids.insert(id);
+        shared.record_violation(if fresh {
             Ok(())
         } else {
             Err(anyhow!("producer id {id} was used before"))
@@ -248,10 +253,10 @@ pub(super) async fn administer(desk: Desk, round: u32) -> Result<()> {
             continue;
         }
         // The topic's state is unknown until the response arrives.
-        desk.book.lock().made.remove(&name);
+        shared.ledger.lock().created.remove(&name);
         ops::delete_topic(&mut client, &name).await?;
-        desk.book.lock().gone.insert(name);
-        desk.promised();
+        shared.ledger.lock().deleted.insert(name);
+        shared.count_ack();
     }
     Ok(())
 }

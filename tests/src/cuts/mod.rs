@@ -8,8 +8,8 @@
 
 pub mod disk;
 
-mod book;
 mod compacted;
+mod ledger;
 mod load;
 
 use std::os::unix::fs::symlink;
@@ -23,9 +23,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use self::book::Book;
 use self::disk::CutDisk;
-use self::load::Desk;
+use self::ledger::Ledger;
+use self::load::Shared;
 use crate::gatewayproc::{Gateway, GatewayOptions, binary};
 use crate::process::Process;
 use crate::raw::fetch::{self, Stored};
@@ -38,13 +38,13 @@ const SIZES: [usize; 4] = [1 << 10, 16 << 10, 256 << 10, 1 << 20];
 /// A topic with a partition for each of [`SIZES`].
 const DATA: &str = "data";
 /// A topic of one partition, written in transactions.
-const DECIDED: &str = "decided";
+const TXN_TOPIC: &str = "decided";
 const TRANSACTIONAL_ID: &str = "cut-transactions";
 const GROUP: &str = "cut-group";
 /// Cycles before the disk is reformatted.
-const CYCLES_OF_A_DISK: u32 = 5;
+const CYCLES_PER_DISK: u32 = 5;
 /// How long the clients may take to reach a cycle's target number of acknowledgements.
-const WORK: Duration = Duration::from_mins(2);
+const WORK_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Parameters of a run.
 #[derive(Debug, Clone)]
@@ -61,7 +61,7 @@ pub struct Plan {
 
 /// Totals of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Done {
+pub struct Stats {
     /// Power cuts.
     pub cuts: u32,
     /// Power cuts during broker startup.
@@ -69,29 +69,29 @@ pub struct Done {
     /// Kills followed by a restart and, later, a cut.
     pub kills: u32,
     /// Acknowledgements received.
-    pub promises: u64,
+    pub acks: u64,
     /// Acknowledged records that compaction later removed.
     pub compacted: u64,
 }
 
-impl std::ops::AddAssign for Done {
+impl std::ops::AddAssign for Stats {
     fn add_assign(&mut self, other: Self) {
         self.cuts += other.cuts;
         self.at_start += other.at_start;
         self.kills += other.kills;
-        self.promises += other.promises;
+        self.acks += other.acks;
         self.compacted += other.compacted;
     }
 }
 
-/// Runs the plan on `lanes` threads. An error includes the seed.
-pub fn run(plan: &Plan, lanes: u32) -> Result<Done> {
-    let outcomes: Vec<Result<Done>> = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..lanes)
-            .map(|lane| {
-                let cuts = plan.cuts / lanes + u32::from(lane < plan.cuts % lanes);
-                let seed = plan.seed.wrapping_add(u64::from(lane));
-                scope.spawn(move || run_lane(plan, seed, cuts))
+/// Runs the plan on `workers` threads. An error includes the seed.
+pub fn run(plan: &Plan, workers: u32) -> Result<Stats> {
+    let outcomes: Vec<Result<Stats>> = std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..workers)
+            .map(|worker| {
+                let cuts = plan.cuts / workers + u32::from(worker < plan.cuts % workers);
+                let seed = plan.seed.wrapping_add(u64::from(worker));
+                scope.spawn(move || run_worker(plan, seed, cuts))
             })
             .collect();
         threads
@@ -102,29 +102,29 @@ pub fn run(plan: &Plan, lanes: u32) -> Result<Done> {
             })
             .collect()
     });
-    let mut done = Done::default();
+    let mut stats = Stats::default();
     for outcome in outcomes {
-        done += outcome?;
+        stats += outcome?;
     }
-    Ok(done)
+    Ok(stats)
 }
 
-fn run_lane(plan: &Plan, seed: u64, cuts: u32) -> Result<Done> {
+fn run_worker(plan: &Plan, seed: u64, cuts: u32) -> Result<Stats> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let mut lane = Lane::new(plan, seed)?;
+    let mut worker = Worker::new(plan, seed)?;
     for cycle in 0..cuts {
-        let outcome = runtime.block_on(lane.cycle(cycle));
-        outcome.with_context(|| lane.place(&format!("cycle {cycle}")))?;
+        let outcome = runtime.block_on(worker.cycle(cycle));
+        outcome.with_context(|| worker.error_context(&format!("cycle {cycle}")))?;
     }
-    let last = runtime.block_on(lane.settle());
-    last.with_context(|| lane.place("the last check"))?;
-    Ok(lane.done)
+    let last = runtime.block_on(worker.final_check());
+    last.with_context(|| worker.error_context("the last check"))?;
+    Ok(worker.stats)
 }
 
 #[derive(Debug)]
-struct Lane {
+struct Worker {
     plan: Plan,
     seed: u64,
     random: fastrand::Rng,
@@ -132,33 +132,33 @@ struct Lane {
     /// A symlink to the data directory from outside the disk, so that the broker's log survives
     /// cuts.
     data_dir: PathBuf,
-    book: Arc<Mutex<Book>>,
-    done: Done,
+    ledger: Arc<Mutex<Ledger>>,
+    stats: Stats,
 }
 
-impl Lane {
+impl Worker {
     fn new(plan: &Plan, seed: u64) -> Result<Self> {
         let disk = CutDisk::new()?;
-        let data_dir = disk.beside().join("data");
-        symlink(disk.beside().join("disk/volume"), &data_dir)?;
+        let data_dir = disk.host_dir().join("data");
+        symlink(disk.host_dir().join("disk/volume"), &data_dir)?;
         Ok(Self {
             plan: plan.clone(),
             seed,
             random: fastrand::Rng::with_seed(seed),
             disk,
             data_dir,
-            book: Arc::default(),
-            done: Done::default(),
+            ledger: Arc::default(),
+            stats: Stats::default(),
         })
     }
 
     /// Describes where a failure happened, with the end of the broker's log.
-    fn place(&self, what: &str) -> String {
-        let log = std::fs::read_to_string(self.disk.beside().join("data.log"));
+    fn error_context(&self, what: &str) -> String {
+        let log = std::fs::read_to_string(self.disk.host_dir().join("data.log"));
         let log = log.unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let tail = lines[lines.len().saturating_sub(40)..].join("\n");
-        format!("seed {}, {what}, {:?}\n{tail}", self.seed, self.done)
+        format!("seed {}, {what}, {:?}\n{tail}", self.seed, self.stats)
     }
 
     fn options(&self) -> GatewayOptions {
@@ -181,8 +181,8 @@ impl Lane {
 
     fn mount(&mut self) -> Result<()> {
         let at = self.disk.mount()?;
-        let made = std::fs::create_dir(at.join("volume"));
-        match made {
+        let created = std::fs::create_dir(at.join("volume"));
+        match created {
             Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => Err(error.into()),
             _ => Ok(()),
         }
@@ -194,21 +194,21 @@ impl Lane {
 
     /// One cut.
     async fn cycle(&mut self, cycle: u32) -> Result<()> {
-        if cycle > 0 && cycle.is_multiple_of(CYCLES_OF_A_DISK) {
-            self.settle().await?;
+        if cycle > 0 && cycle.is_multiple_of(CYCLES_PER_DISK) {
+            self.final_check().await?;
             self.disk.format()?;
-            self.book = Arc::default();
+            self.ledger = Arc::default();
         }
         self.mount()?;
-        self.done.cuts += 1;
+        self.stats.cuts += 1;
         if self.random.u8(..6) == 0 {
-            self.done.at_start += 1;
-            return self.cut_a_start();
+            self.stats.at_start += 1;
+            return self.cut_during_startup();
         }
         let mut gateway = self.start()?;
         self.check(&gateway).await?;
         if self.random.u8(..3) == 0 {
-            self.done.kills += 1;
+            self.stats.kills += 1;
             self.work(&mut gateway, cycle * 2, false).await?;
             gateway = self.start()?;
             self.check(&gateway).await?;
@@ -218,7 +218,7 @@ impl Lane {
     }
 
     /// Cuts the power while a broker starts.
-    fn cut_a_start(&mut self) -> Result<()> {
+    fn cut_during_startup(&mut self) -> Result<()> {
         let mut command = Command::new(binary()?);
         command.arg("serve").arg("--data-dir").arg(&self.data_dir);
         command.args(["--override", "listeners=PLAINTEXT://127.0.0.1:0"]);
@@ -242,29 +242,29 @@ impl Lane {
     /// Runs clients until a seeded number of acknowledgements, cuts the power if `cut` is set, and
     /// kills the broker.
     async fn work(&mut self, gateway: &mut Gateway, round: u32, cut: bool) -> Result<()> {
-        let (acks, mut promised) = watch::channel(0);
-        let desk = Desk {
+        let (acks, mut acked) = watch::channel(0);
+        let shared = Shared {
             address: gateway.address(),
-            book: Arc::clone(&self.book),
+            ledger: Arc::clone(&self.ledger),
             acks,
         };
         let dialect = [Dialect::V1, Dialect::V2][self.random.usize(..2)];
-        let mut client = RawClient::connect(&desk.address).await?;
+        let mut client = RawClient::connect(&shared.address).await?;
         let session = self.session(&mut client).await?;
         let ends = ops::list_offsets(&mut client, DATA, partitions()?, ops::LATEST).await?;
         let mut clients = JoinSet::new();
         for partition in 0..SIZES.len() {
-            clients.spawn(load::produce(desk.clone(), self.seed, partition));
+            clients.spawn(load::produce(shared.clone(), self.seed, partition));
         }
-        clients.spawn(load::consume(desk.clone(), (0..).zip(ends).collect()));
-        clients.spawn(load::transact(desk.clone(), session, dialect));
-        clients.spawn(load::commit(desk.clone()));
-        clients.spawn(compacted::produce(desk.clone()));
-        clients.spawn(load::administer(desk, round));
+        clients.spawn(load::consume(shared.clone(), (0..).zip(ends).collect()));
+        clients.spawn(load::transact(shared.clone(), session, dialect));
+        clients.spawn(load::commit(shared.clone()));
+        clients.spawn(compacted::produce(shared.clone()));
+        clients.spawn(load::administer(shared, round));
         let wanted = self.random.u64(..150);
         let jitter = Duration::from_micros(self.random.u64(..4_000));
-        let enough = promised.wait_for(|promised| *promised >= wanted);
-        let waited = tokio::time::timeout(WORK, enough).await;
+        let enough = acked.wait_for(|acked| *acked >= wanted);
+        let waited = tokio::time::timeout(WORK_TIMEOUT, enough).await;
         // It is fine if all clients finished before reaching the target.
         waited.ok().context("the clients are stuck")?.ok();
         tokio::time::sleep(jitter).await;
@@ -279,8 +279,8 @@ impl Lane {
             // Connection errors are expected. Violations are recorded separately.
             drop(ended.context("a client panicked")?);
         }
-        self.done.promises += *promised.borrow();
-        match &self.book.lock().problem {
+        self.stats.acks += *acked.borrow();
+        match &self.ledger.lock().violation {
             None => Ok(()),
             Some(problem) => bail!("{problem}"),
         }
@@ -288,16 +288,16 @@ impl Lane {
 
     async fn session(&self, client: &mut RawClient) -> Result<txn::Session> {
         let ids = [TRANSACTIONAL_ID.to_owned()];
-        let sessions = txn::begin_all(client, &ids, 900_000).await?;
+        let sessions = txn::init_producer_ids(client, &ids, 900_000).await?;
         sessions.first().copied().context("no session")
     }
 
     /// Runs the last check before the disk is reformatted or dropped.
-    async fn settle(&mut self) -> Result<()> {
+    async fn final_check(&mut self) -> Result<()> {
         self.mount()?;
         let mut gateway = self.start()?;
         self.check(&gateway).await?;
-        self.done.compacted += u64::try_from(self.book.lock().compacted.gone())?;
+        self.stats.compacted += u64::try_from(self.ledger.lock().compacted.removed())?;
         gateway.process().kill()?;
         let log = gateway.log()?;
         // sled panics by itself when its disk is gone; layout=kv catches that.
@@ -312,47 +312,47 @@ impl Lane {
     /// Compares the acknowledged state with what the broker serves, and creates missing topics.
     async fn check(&self, gateway: &Gateway) -> Result<()> {
         let mut client = RawClient::connect(gateway.address()).await?;
-        let (made, gone) = {
-            let book = self.book.lock();
-            (book.made.clone(), book.gone.clone())
+        let (created, deleted) = {
+            let ledger = self.ledger.lock();
+            (ledger.created.clone(), ledger.deleted.clone())
         };
-        for name in gone {
+        for name in deleted {
             let found = ops::metadata(&mut client, &name).await?;
             let code = found.topics.first().map(|topic| topic.error_code);
             ensure!(code == Some(3), "{name} was deleted: {code:?}");
         }
-        for (name, id) in made {
+        for (name, id) in created {
             let found = ops::metadata(&mut client, &name).await?;
             let found = found.topics.first().map(|topic| topic.topic_id);
             ensure!(found == Some(id), "{name} was {id}, now {found:?}");
         }
         self.create(&mut client, DATA, partitions()?, &[]).await?;
-        self.create(&mut client, DECIDED, 1, &[]).await?;
+        self.create(&mut client, TXN_TOPIC, 1, &[]).await?;
         self.create(&mut client, compacted::TOPIC, 1, &compacted::CONFIGS)
             .await?;
         txn::await_coordinator(&mut client, TRANSACTIONAL_ID).await?;
         self.session(&mut client).await?;
         group::await_coordinator(&mut client, GROUP).await?;
         for index in 0..SIZES.len() {
-            let (found, end) = whole(&mut client, DATA, i32::try_from(index)?).await?;
-            let kept = self.book.lock().logs[index].check(&found, end);
-            kept.with_context(|| format!("{DATA}-{index}"))?;
+            let (found, end) = read_partition(&mut client, DATA, i32::try_from(index)?).await?;
+            let result = self.ledger.lock().logs[index].check(&found, end);
+            result.with_context(|| format!("{DATA}-{index}"))?;
         }
-        await_decided(&mut client).await?;
-        let (found, _) = whole(&mut client, DECIDED, 0).await?;
-        self.book.lock().transactions.check(&found)?;
-        let (found, end) = whole(&mut client, compacted::TOPIC, 0).await?;
-        let kept = self.book.lock().compacted.check(&found, end);
-        kept.context(compacted::TOPIC)?;
+        await_no_open_txn(&mut client).await?;
+        let (found, _) = read_partition(&mut client, TXN_TOPIC, 0).await?;
+        self.ledger.lock().transactions.check(&found)?;
+        let (found, end) = read_partition(&mut client, compacted::TOPIC, 0).await?;
+        let result = self.ledger.lock().compacted.check(&found, end);
+        result.context(compacted::TOPIC)?;
         let offsets = group::committed(&mut client, GROUP, DATA, 1).await?;
         let offset = offsets.first().copied().unwrap_or(-1).max(0);
-        let mut book = self.book.lock();
-        let (acknowledged, sent) = book.committed;
+        let mut ledger = self.ledger.lock();
+        let (acknowledged, sent) = ledger.committed;
         ensure!(
             (acknowledged..=sent).contains(&offset),
             "offset {offset} is committed, {acknowledged} was acknowledged, {sent} sent"
         );
-        book.committed.0 = offset;
+        ledger.committed.0 = offset;
         Ok(())
     }
 
@@ -366,12 +366,12 @@ impl Lane {
     ) -> Result<()> {
         let found = ops::metadata(client, name).await?;
         let code = found.topics.first().map(|topic| topic.error_code);
-        let answer = match code {
+        let response = match code {
             Some(3) => ops::create_topic(client, name, partitions, configs).await?,
             _ => ops::await_topic(client, name, partitions).await?,
         };
-        let id = answer.topics.first().context("no topic")?.topic_id;
-        self.book.lock().made.insert(name.to_owned(), id);
+        let id = response.topics.first().context("no topic")?.topic_id;
+        self.ledger.lock().created.insert(name.to_owned(), id);
         Ok(())
     }
 }
@@ -381,20 +381,24 @@ fn partitions() -> Result<i32> {
 }
 
 /// All batches of a partition, and its end.
-async fn whole(client: &mut RawClient, topic: &str, partition: i32) -> Result<(Vec<Stored>, i64)> {
+async fn read_partition(
+    client: &mut RawClient,
+    topic: &str,
+    partition: i32,
+) -> Result<(Vec<Stored>, i64)> {
     let ends = ops::list_offsets(client, topic, partition + 1, ops::LATEST).await?;
     let end = *ends.last().context("no end")?;
     let mut found: Vec<Stored> = Vec::new();
     let mut next = 0;
     while next < end {
-        let answers = fetch::fetch(client, topic, &[(partition, next)], 0, 8 << 20).await?;
-        let answer = answers.first().context("no answer")?;
+        let responses = fetch::fetch(client, topic, &[(partition, next)], 0, 8 << 20).await?;
+        let response = responses.first().context("no answer")?;
         ensure!(
-            answer.error_code == 0,
+            response.error_code == 0,
             "{topic}-{partition} at {next}: {}",
-            answer.error_code
+            response.error_code
         );
-        let batches = fetch::batches(&answer.records)?;
+        let batches = fetch::batches(&response.records)?;
         ensure!(
             !batches.is_empty(),
             "{topic}-{partition}: nothing at {next}"
@@ -406,12 +410,12 @@ async fn whole(client: &mut RawClient, topic: &str, partition: i32) -> Result<(V
 }
 
 /// Waits up to two minutes for the previous session's open transaction to be aborted.
-async fn await_decided(client: &mut RawClient) -> Result<()> {
+async fn await_no_open_txn(client: &mut RawClient) -> Result<()> {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..2400 {
         pace.tick().await;
-        let stable = ops::stable_offsets(client, DECIDED, 1).await?;
-        if stable == ops::list_offsets(client, DECIDED, 1, ops::LATEST).await? {
+        let stable = ops::stable_offsets(client, TXN_TOPIC, 1).await?;
+        if stable == ops::list_offsets(client, TXN_TOPIC, 1, ops::LATEST).await? {
             return Ok(());
         }
     }

@@ -41,8 +41,8 @@ use store_adapter::store::{FetchedBatch, LogStore};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepHook, StepOutcome};
 use store_adapter::volume::{PosixVolume, Volume, VolumePath};
 use tempfile::TempDir;
+use tests::print_uncaptured;
 use tests::raw::batch::{BatchSpec, Record};
-use tests::tell;
 use tokio::sync::{Notify, Semaphore};
 use uuid::Uuid;
 
@@ -340,7 +340,7 @@ fn run_histories(count: u64, disk: impl Fn() -> Disk) -> Option<Coverage> {
         all += run(seed, disk());
         drop(seed_guard);
     }
-    tell(&format!("compaction: {all:?}"));
+    print_uncaptured(&format!("compaction: {all:?}"));
     only.is_none().then_some(all)
 }
 

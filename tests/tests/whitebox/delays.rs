@@ -292,7 +292,9 @@ async fn offset_staged_by_a_lost_connection_stays_in_its_transaction() {
     group::await_coordinator(&mut other, "cut").await.unwrap();
     txn::await_coordinator(&mut other, "cut").await.unwrap();
     let ids = ["cut".to_owned()];
-    let session = txn::begin_all(&mut other, &ids, 900_000).await.unwrap()[0];
+    let session = txn::init_producer_ids(&mut other, &ids, 900_000)
+        .await
+        .unwrap()[0];
 
     gate.open.send_replace(false);
     let mut lost = connect().await;

@@ -110,12 +110,12 @@ fn differences_page() {
 fn compatibility() {
     use tests::suites::{ALL, page, results};
     let runs = if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        let runs = results::renewed().unwrap();
+        let runs = results::updated().unwrap();
         let text = serde_json::to_string_pretty(&runs).unwrap();
         assert_golden("docs/compatibility.json", &format!("{text}\n"));
         runs
     } else {
-        results::shown().unwrap()
+        results::published().unwrap()
     };
     assert_golden("docs/compatibility.md", &page::page(&runs));
     for suite in ALL {
@@ -129,13 +129,13 @@ fn compatibility() {
     assert_eq!(runs.len(), ALL.len(), "suites that are gone");
 }
 
-/// `LACKING` lists exactly the APIs that Kafka serves and Fencepost lacks, or has in older
+/// `UNSUPPORTED` lists exactly the APIs that Kafka serves and Fencepost lacks, or has in older
 /// versions.
 #[test]
 fn unsupported_apis_are_listed() {
     use std::collections::BTreeMap;
 
-    use tests::oracle::apis::{KAFKA_APIS, LACKING};
+    use tests::oracle::apis::{KAFKA_APIS, UNSUPPORTED};
     let served: BTreeMap<i16, i16> = gateway::api::api_table()
         .into_iter()
         .map(|api| (api.key, *api.versions.end()))
@@ -145,7 +145,7 @@ fn unsupported_apis_are_listed() {
         .filter(|(key, _, _, max)| served.get(key).is_none_or(|ours| ours < max))
         .map(|(key, ..)| *key)
         .collect();
-    let listed: Vec<i16> = LACKING.iter().map(|(key, _)| *key).collect();
+    let listed: Vec<i16> = UNSUPPORTED.iter().map(|(key, _)| *key).collect();
     assert_eq!(unsupported, listed);
 }
 

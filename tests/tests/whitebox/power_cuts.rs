@@ -3,7 +3,7 @@
 //!
 //! `POWER_CUTS` sets the number of cuts per layout (default 100), and `POWER_CUTS_SEED` the seed.
 
-use blackbox::{env_number, tell};
+use blackbox::{env_number, print_uncaptured};
 use tests::cuts::{Plan, run};
 
 /// Disks that are tested in parallel, because each mostly waits.
@@ -18,11 +18,11 @@ fn run_power_cuts(store: &str) {
         cuts: u32::try_from(env_number("POWER_CUTS", 100).unwrap()).unwrap(),
     };
     let seeded = format!("{store} POWER_CUTS={} POWER_CUTS_SEED={seed}", plan.cuts);
-    tell(&seeded);
+    print_uncaptured(&seeded);
     let done = run(&plan, PARALLEL_DISKS).unwrap_or_else(|error| panic!("{store}: {error:?}"));
-    tell(&format!("{store} {done:?}"));
+    print_uncaptured(&format!("{store} {done:?}"));
     assert_eq!(done.cuts, plan.cuts);
-    assert!(done.promises > u64::from(plan.cuts), "{done:?}");
+    assert!(done.acks > u64::from(plan.cuts), "{done:?}");
     assert!(done.compacted > 0 || plan.cuts < 20, "{done:?}");
 }
 

@@ -95,7 +95,7 @@ async fn stores_each_batch_once(product: Product) {
         let world = World::with_log(&harness).await;
         proxy.arm(TOPIC, fault);
         world.fill(LOG, 0..3).await;
-        proxy.struck().await;
+        proxy.triggered().await;
         world.fill(LOG, 3..5).await;
         proxy.release().await;
         world.fill(LOG, 5..6).await;
@@ -111,7 +111,7 @@ async fn fences_a_stalled_request(product: Product) {
     old.fill(LOG, 0..2).await;
     proxy.arm(TOPIC, Fault::Stall);
     let stalled = old.submit(LOG, 2, &batch(2));
-    proxy.struck().await;
+    proxy.triggered().await;
     let (new, owner) = (
         harness.broker(),
         OwnerEpoch {

@@ -22,18 +22,18 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 /// How long a test waits for an expected event.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 type Outcome = oneshot::Sender<Staged<ApiResponse>>;
 
 /// Responds to ApiVersions, and hands every other request to the test.
 #[derive(Clone)]
-struct Double {
+struct MockService {
     calls: mpsc::UnboundedSender<(ApiRequest, Outcome)>,
     software: Arc<Mutex<Option<String>>>,
 }
 
-impl ApiService for Double {
+impl ApiService for MockService {
     fn call(
         &self,
         ctx: RequestContext,
@@ -94,7 +94,7 @@ impl Kit {
         let metrics = Arc::new(Metrics::new(&Sources::none()));
         let (calls, received) = mpsc::unbounded_channel();
         let software = Arc::new(Mutex::new(None));
-        let service = Double {
+        let service = MockService {
             calls,
             software: Arc::clone(&software),
         };
@@ -132,12 +132,12 @@ impl Kit {
     }
 
     /// Waits until requests hold at least `bytes` of the budget.
-    pub(crate) async fn until_taken(&self, bytes: usize) {
+    pub(crate) async fn until_budget_used(&self, bytes: usize) {
         self.until_budget(&|taken| taken >= bytes).await;
     }
 
     /// Waits until no request holds any of the budget.
-    pub(crate) async fn until_free(&self) {
+    pub(crate) async fn until_budget_free(&self) {
         self.until_budget(&|taken| taken == 0).await;
     }
 
@@ -147,8 +147,8 @@ impl Kit {
                 tokio::task::yield_now().await;
             }
         };
-        let patience = tokio::time::timeout(PATIENCE, reached).await;
-        assert!(patience.is_ok(), "{} bytes", self.budget.taken());
+        let result = tokio::time::timeout(TIMEOUT, reached).await;
+        assert!(result.is_ok(), "{} bytes", self.budget.taken());
     }
 
     pub(crate) fn connections(&self) -> usize {
@@ -158,7 +158,7 @@ impl Kit {
     /// Returns the next request, whose first stage is still pending.
     async fn call(&self) -> (ApiRequest, Outcome) {
         let mut calls = self.calls.lock().await;
-        tokio::time::timeout(PATIENCE, calls.recv())
+        tokio::time::timeout(TIMEOUT, calls.recv())
             .await
             .unwrap()
             .unwrap()
@@ -172,10 +172,10 @@ impl Kit {
     /// Completes the next request's first stage and leaves its response pending.
     pub(crate) async fn next_call(&self) -> Call {
         let (request, outcome) = self.call().await;
-        let (answer, later) = oneshot::channel();
+        let (responder, later) = oneshot::channel();
         let later = Staged::Later(Box::pin(async move { later.await.unwrap() }));
         outcome.send(later).unwrap();
-        Call { request, answer }
+        Call { request, responder }
     }
 
     /// Returns whether no request reaches the service within 200 ms.
@@ -195,22 +195,22 @@ impl Kit {
                 tokio::task::yield_now().await;
             }
         };
-        let patience = tokio::time::timeout(PATIENCE, reached).await;
+        let result = tokio::time::timeout(TIMEOUT, reached).await;
         assert!(
-            patience.is_ok(),
+            result.is_ok(),
             "{} instead of {expected}",
             self.connections()
         );
     }
 
     /// Waits until the listener is closed.
-    pub(crate) async fn until_refusing(&self) {
+    pub(crate) async fn until_listener_closed(&self) {
         let refused = async {
             while TcpStream::connect(self.address).await.is_ok() {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, refused).await.unwrap();
+        tokio::time::timeout(TIMEOUT, refused).await.unwrap();
     }
 
     pub(crate) async fn drain(&self, limit: Duration) -> bool {
@@ -222,7 +222,7 @@ impl Kit {
 /// A request whose response is pending.
 pub(crate) struct Call {
     request: ApiRequest,
-    answer: oneshot::Sender<ApiResponse>,
+    responder: oneshot::Sender<ApiResponse>,
 }
 
 impl Call {
@@ -230,16 +230,16 @@ impl Call {
         &self.request
     }
 
-    pub(crate) fn answer(self) {
+    pub(crate) fn respond(self) {
         let response = match &self.request {
             ApiRequest::Produce(_) => ApiResponse::Produce(Box::default()),
             _ => heartbeat_response(),
         };
-        self.answer_with(response);
+        self.respond_with(response);
     }
 
-    pub(crate) fn answer_with(self, response: ApiResponse) {
-        self.answer.send(response).unwrap();
+    pub(crate) fn respond_with(self, response: ApiResponse) {
+        self.responder.send(response).unwrap();
     }
 }
 
@@ -281,35 +281,35 @@ pub(crate) fn heartbeat(correlation_id: i32) -> Vec<u8> {
 /// Produce v9 of `len` bytes to one partition. Several can be in flight concurrently.
 pub(crate) fn produce(correlation_id: i32, len: usize) -> Vec<u8> {
     let mut body = b"\0\xff\xff\0\0\0\x01\x02\x02t\x02\0\0\0\0".to_vec();
-    let mut claim = len + 1;
-    while claim > 0x7f {
-        body.push(u8::try_from(claim & 0x7f).unwrap() | 0x80);
-        claim >>= 7;
+    let mut varint = len + 1;
+    while varint > 0x7f {
+        body.push(u8::try_from(varint & 0x7f).unwrap() | 0x80);
+        varint >>= 7;
     }
-    body.push(u8::try_from(claim).unwrap());
+    body.push(u8::try_from(varint).unwrap());
     body.resize(body.len() + len, b'x');
     body.extend_from_slice(&[0, 0, 0]);
     frame(0, 9, correlation_id, &body)
 }
 
 /// A response frame.
-pub(crate) struct Answer {
+pub(crate) struct RawResponse {
     pub(crate) correlation_id: i32,
     pub(crate) body: Bytes,
 }
 
 /// Reads the next response. Returns `None` if the connection is closed or reset.
-pub(crate) async fn answer(stream: &mut (impl AsyncRead + Unpin)) -> Option<Answer> {
+pub(crate) async fn read_response(stream: &mut (impl AsyncRead + Unpin)) -> Option<RawResponse> {
     let read = async {
         let len = stream.read_i32().await.ok()?;
         let correlation_id = stream.read_i32().await.ok()?;
         let mut body = vec![0; usize::try_from(len).unwrap() - 4];
         stream.read_exact(&mut body).await.ok()?;
         let body = Bytes::from(body);
-        Some(Answer {
+        Some(RawResponse {
             correlation_id,
             body,
         })
     };
-    tokio::time::timeout(PATIENCE, read).await.unwrap()
+    tokio::time::timeout(TIMEOUT, read).await.unwrap()
 }

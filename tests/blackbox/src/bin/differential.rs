@@ -1,5 +1,5 @@
-//! Plays the wire protocol scripts on Apache Kafka and on Fencepost and prints in what they
-//! differ: `cargo run -p blackbox --bin differential [VECTOR]...`
+//! Runs the wire protocol scripts against Apache Kafka and Fencepost and prints the differences:
+//! `cargo run -p blackbox --bin differential [VECTOR]...`
 //!
 //! Needs Java and, for the first run, Maven. `FENCEPOST_BIN` names the gateway; without it one is
 //! built. Exits with 1 if the differences are not exactly those of `tests/differential/known.toml`.
@@ -46,15 +46,15 @@ fn main() -> anyhow::Result<ExitCode> {
     let found = runtime.block_on(run(&vectors))?;
     for difference in &found {
         let why = known.reason(difference.vector).unwrap_or("NOT KNOWN");
-        println!("{}: {why}\n{}", difference.vector, difference.shown);
+        println!("{}: {why}\n{}", difference.vector, difference.details);
     }
     let played: Vec<&str> = vectors.iter().map(|vector| vector.id).collect();
-    let complaints = known.complaints(&played, &found);
-    for complaint in &complaints {
-        println!("not as known: {complaint}");
+    let mismatches = known.mismatches(&played, &found);
+    for mismatch in &mismatches {
+        println!("not as known: {mismatch}");
     }
     println!("{} vectors, {} differ", vectors.len(), found.len());
-    Ok(if complaints.is_empty() {
+    Ok(if mismatches.is_empty() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

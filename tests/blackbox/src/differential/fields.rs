@@ -1,5 +1,5 @@
-//! Answers field by field: a decoded answer as lines of path and value, with everything that two
-//! brokers cannot agree on told by its kind.
+//! Flattens a decoded response into (path, value) lines. Values that necessarily differ between two
+//! brokers, such as ports and IDs, are replaced with placeholders.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -7,16 +7,16 @@ use std::fmt::Debug;
 /// A field: its path (`responses[0].error_code`) and its value.
 pub(super) type Line = (String, String);
 
-/// Values longer than this many characters are told by their length and a sum.
+/// Longer values are replaced with their length and checksum.
 const VALUE_LEN_MAX: usize = 120;
 
-/// What two brokers call differently, by the order in which it is seen first.
+/// Replaces broker-specific values with placeholders. IDs are numbered in order of appearance.
 #[derive(Debug, Default)]
-pub(super) struct Names {
+pub(super) struct Normalizer {
     pub(super) seen: BTreeMap<(&'static str, String), usize>,
     /// Producer ids that the scripts choose themselves.
     pub(super) chosen: Vec<i64>,
-    /// What counts as the present, ms since the epoch.
+    /// Timestamps in this range (ms since the epoch) become `<now>`.
     pub(super) now: Option<(i64, i64)>,
 }
 
@@ -25,11 +25,11 @@ enum Container {
     Struct,
     /// Elements by number.
     List(usize),
-    /// Values without names, of which the first has the path of what holds it.
+    /// A tuple or newtype. Its first element has the path of the container.
     Wrapper(usize),
 }
 
-impl Names {
+impl Normalizer {
     /// The fields of a value, from its pretty `Debug` text.
     pub(super) fn lines(&mut self, value: &impl Debug) -> Vec<Line> {
         let text = format!("{value:#?}");
@@ -40,7 +40,7 @@ impl Names {
                 open.pop();
                 continue;
             }
-            let (path, rest) = place(&mut open, line);
+            let (path, rest) = split_path(&mut open, line);
             let rest = rest.trim_end_matches(',');
             let container = match rest.chars().last() {
                 Some('{') => Some(Container::Struct),
@@ -50,14 +50,14 @@ impl Names {
             };
             match container {
                 Some(container) => open.push((path, container)),
-                None => lines.push((path.clone(), self.name(&path, rest))),
+                None => lines.push((path.clone(), self.normalize(&path, rest))),
             }
         }
         lines
     }
 
-    /// A value as both brokers would say it.
-    fn name(&mut self, path: &str, value: &str) -> String {
+    /// Returns the value, or a placeholder if it is broker-specific.
+    fn normalize(&mut self, path: &str, value: &str) -> String {
         let field = path.rsplit('.').next().unwrap_or(path);
         let field = field.split('[').next().unwrap_or(field);
         let number = value.parse::<i64>().ok();
@@ -75,7 +75,7 @@ impl Names {
             }
             _ => {}
         }
-        // For people, if there is one.
+        // Error messages are free text, so they are not compared.
         if field.ends_with("message") {
             return "<text>".to_owned();
         }
@@ -103,17 +103,17 @@ impl Names {
     }
 }
 
-/// The path of a line in what is open, and what stands behind its name.
-fn place<'a>(open: &mut [(String, Container)], line: &'a str) -> (String, &'a str) {
+/// Splits a line into its path within the open containers and the text after the field name.
+fn split_path<'a>(open: &mut [(String, Container)], line: &'a str) -> (String, &'a str) {
     match open.last_mut() {
         None => (String::new(), line),
         Some((path, Container::Wrapper(next))) => {
-            let place = match *next {
+            let index = match *next {
                 0 => path.clone(),
-                place => format!("{path}[{place}]"),
+                index => format!("{path}[{index}]"),
             };
             *next += 1;
-            (place, line)
+            (index, line)
         }
         Some((path, Container::List(next))) => {
             let element = format!("{path}[{next}]");
@@ -132,8 +132,8 @@ fn is_uuid(value: &str) -> bool {
     uuid::Uuid::parse_str(value).is_ok_and(|id| value.len() == 36 && !id.is_nil())
 }
 
-/// A path without the places in lists.
-pub(super) fn without_places(path: &str) -> String {
+/// Removes the list indexes from a path.
+pub(super) fn without_indexes(path: &str) -> String {
     let mut parts = path.split('[');
     let mut shown = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -142,7 +142,7 @@ pub(super) fn without_places(path: &str) -> String {
     shown
 }
 
-/// The fields in which two answers differ, with the value of each.
+/// The fields in which two responses differ, with both values.
 pub(super) fn differing(
     one: &[Line],
     other: &[Line],
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_told_field_by_field() {
+    fn response_is_flattened_into_normalized_fields() {
         let broker = MetadataResponseBroker::default()
             .with_node_id(BrokerId(1))
             .with_host(text("h: x"))
@@ -190,7 +190,7 @@ mod tests {
             .with_brokers(vec![broker])
             .with_cluster_id(Some(text("c")))
             .with_topics(vec![topic("a"), topic("b")]);
-        let lines = Names::default().lines(&response);
+        let lines = Normalizer::default().lines(&response);
         let found = |path: &str| {
             let line = lines.iter().find(|(at, _)| at == path);
             line.map_or("no such path", |(_, value)| value.as_str())
@@ -205,22 +205,22 @@ mod tests {
         assert_eq!(found("topics[1].topic_id"), "<id 0>");
         assert_eq!(found("topics[1].partitions"), "[]");
         assert_eq!(
-            without_places("topics[1].partitions[0].x"),
+            without_indexes("topics[1].partitions[0].x"),
             "topics.partitions.x"
         );
     }
 
     #[test]
-    fn values_without_names_have_places() {
-        let lines = Names::default().lines(&(7, Some(true), "x"));
+    fn tuple_elements_get_indexes() {
+        let lines = Normalizer::default().lines(&(7, Some(true), "x"));
         let expected = [("", "7"), ("[1]", "true"), ("[2]", "\"x\"")];
         let expected = expected.map(|(path, value)| (path.to_owned(), value.to_owned()));
         assert_eq!(lines, expected);
     }
 
     #[test]
-    fn what_differs_is_found_and_nothing_else() {
-        let mut names = Names::default();
+    fn only_differing_fields_are_reported() {
+        let mut names = Normalizer::default();
         let one = ProduceResponse::default();
         let other = one.clone().with_throttle_time_ms(5);
         let (one, other) = (names.lines(&one), names.lines(&other));

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::Difference;
 use crate::process::repository;
 
-/// Most differences that no decision is recorded of.
+/// Maximum number of differences without a decision record.
 const UNRECORDED_MAX: usize = 10;
 
 /// A known difference.
@@ -17,15 +17,15 @@ const UNRECORDED_MAX: usize = 10;
 struct Entry {
     /// The vector.
     vector: String,
-    /// Every field that differs: the API, and the path without the places in lists.
+    /// Every field that differs: the API, and the path without list indexes.
     fields: Vec<String>,
-    /// Why.
+    /// Why the brokers differ.
     reason: String,
     /// The record in `docs/decisions` that explains it, if there is one.
     decision: Option<String>,
 }
 
-/// All of them.
+/// All known differences.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Known {
@@ -35,8 +35,8 @@ pub struct Known {
 /// Reads `tests/differential/known.toml`.
 ///
 /// # Errors
-/// If it is no such file: an entry without a reason, a vector twice, a decision that is not there,
-/// too many without one.
+/// If the file is invalid: an entry has no reason, a vector appears twice, a decision record is
+/// missing, or too many entries have none.
 pub fn load() -> Result<Known> {
     let path = repository().join("tests/differential/known.toml");
     let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
@@ -69,9 +69,9 @@ impl Known {
         Some(&entry.reason)
     }
 
-    /// In what differences are not the known ones, of the vectors that were played.
-    pub fn complaints(&self, played: &[&str], found: &[Difference]) -> Vec<String> {
-        let mut complaints = Vec::new();
+    /// Lists the mismatches between found and known differences, for the vectors that were run.
+    pub fn mismatches(&self, played: &[&str], found: &[Difference]) -> Vec<String> {
+        let mut mismatches = Vec::new();
         for difference in found {
             let vector = difference.vector;
             let known = self.difference.iter().find(|e| e.vector == vector);
@@ -82,8 +82,8 @@ impl Known {
             };
             let known = known.map(|entry| sorted(&entry.fields)).unwrap_or_default();
             if known != sorted(&difference.fields) {
-                let (fields, shown) = (&difference.fields, &difference.shown);
-                complaints.push(format!(
+                let (fields, shown) = (&difference.fields, &difference.details);
+                mismatches.push(format!(
                     "{vector}: known is {known:?}, found is {fields:?}\n{shown}"
                 ));
             }
@@ -92,10 +92,10 @@ impl Known {
             let played = played.contains(&entry.vector.as_str());
             let differs = found.iter().any(|one| one.vector == entry.vector);
             if played && !differs {
-                complaints.push(format!("{}: a known difference is gone", entry.vector));
+                mismatches.push(format!("{}: a known difference is gone", entry.vector));
             }
         }
-        complaints
+        mismatches
     }
 }
 
@@ -108,18 +108,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_found_has_to_be_what_is_known() {
+    fn found_differences_must_equal_the_known_ones() {
         let known = known("[[difference]]\nvector = \"I01\"\nfields = [\"A b\"]\nreason = \"r\"\n");
         let difference = |fields: &[&str]| Difference {
             vector: "I01",
             fields: fields.iter().map(|f| (*f).to_owned()).collect(),
-            shown: String::new(),
+            details: String::new(),
         };
-        let of = |found: &[Difference]| known.complaints(&["I01"], found).len();
+        let of = |found: &[Difference]| known.mismatches(&["I01"], found).len();
         assert_eq!(of(&[difference(&["A b"])]), 0);
         assert_eq!(of(&[difference(&["A b", "A c"])]), 1);
         assert_eq!(of(&[]), 1);
-        assert_eq!(known.complaints(&[], &[]).len(), 0);
+        assert_eq!(known.mismatches(&[], &[]).len(), 0);
         let other = Difference {
             vector: "I02",
             ..difference(&["A b"])

@@ -1,11 +1,11 @@
-//! The differential runner: the same raw scripts play on Apache Kafka and on Fencepost, and every
-//! field of every answer is compared.
+//! The differential runner: runs the same raw scripts against Apache Kafka and Fencepost, and
+//! compares every field of every response.
 //!
-//! Each script, or vector, covers one scenario. It sends requests one by one; answers are decoded
-//! by their schemas and told field by field, with ids, ports and times by their kind instead of
-//! their value ([`fields`]). What it expects by literal codes is what Kafka does: there a miss is a
-//! fault of the script, here it is a difference. Known differences are a file
-//! (`tests/differential/known.toml`); one that is not there, or is there and gone, is a failure.
+//! Each script, or vector, covers one scenario and sends its requests one by one. Responses are
+//! decoded and flattened, with placeholders for IDs, ports and times ([`fields`]). A script's
+//! literal expectations describe Kafka: a failed one is a script error on Kafka, and a difference
+//! on Fencepost. `tests/differential/known.toml` lists the known differences. The run fails if an
+//! unlisted difference appears or a listed one disappears.
 
 mod fields;
 mod known;
@@ -29,55 +29,55 @@ use side::Setting;
 pub struct Vector {
     /// Its name, such as `I01`.
     pub id: &'static str,
-    /// What the brokers are set to.
+    /// The broker configuration that it needs.
     setting: Setting,
     script: play::Script,
-    /// What plays after the broker was killed and started again.
+    /// Runs after the broker was killed and restarted.
     after_kill: Option<play::Script>,
 }
 
-/// In what two brokers differ on a vector.
+/// How the two brokers differ on a vector.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     /// The vector.
     pub vector: &'static str,
-    /// The fields that differ, without the places in lists, each once.
+    /// The distinct fields that differ, without list indexes.
     pub fields: Vec<String>,
-    /// What differs, line by line.
-    pub shown: String,
+    /// One line per difference.
+    pub details: String,
 }
 
-/// Plays vectors on fresh brokers of both kinds; the differences, in the order of the vectors.
+/// Runs the vectors against fresh brokers of both kinds and returns the differences in order.
 ///
 /// # Errors
-/// If a broker does not start, if a script can't be played, or if Apache Kafka does not do what a
-/// script expects of it.
+/// If a broker does not start, a script fails, or Apache Kafka does not meet a script's
+/// expectations.
 pub async fn run(vectors: &[Vector]) -> Result<Vec<Difference>> {
     let mut differences = Vec::new();
-    let mut faults = Vec::new();
+    let mut script_errors = Vec::new();
     for setting in Setting::ALL {
-        let of_setting: Vec<Vector> = vectors
+        let selected: Vec<Vector> = vectors
             .iter()
             .filter(|vector| vector.setting == setting)
             .copied()
             .collect();
-        if of_setting.is_empty() {
+        if selected.is_empty() {
             continue;
         }
-        let kafka = tokio::spawn(play_all(setting, true, of_setting.clone()));
-        let ours = play_all(setting, false, of_setting.clone()).await?;
+        let kafka = tokio::spawn(play_all(setting, true, selected.clone()));
+        let ours = play_all(setting, false, selected.clone()).await?;
         let kafka = kafka.await??;
-        for ((vector, kafka), ours) in of_setting.iter().zip(kafka).zip(ours) {
-            for missed in &kafka.missed {
-                faults.push(format!("{}: {missed}", vector.id));
+        for ((vector, kafka), ours) in selected.iter().zip(kafka).zip(ours) {
+            for missed in &kafka.failed_expectations {
+                script_errors.push(format!("{}: {missed}", vector.id));
             }
             differences.extend(compare(vector.id, &kafka, &ours));
         }
     }
     ensure!(
-        faults.is_empty(),
+        script_errors.is_empty(),
         "Apache Kafka does otherwise than the scripts say:\n{}",
-        faults.join("\n")
+        script_errors.join("\n")
     );
     Ok(differences)
 }
@@ -86,7 +86,7 @@ async fn play_all(
     setting: Setting,
     is_kafka: bool,
     vectors: Vec<Vector>,
-) -> Result<Vec<play::Record>> {
+) -> Result<Vec<play::Transcript>> {
     let start = move || Side::start(setting, is_kafka);
     let mut side = tokio::task::spawn_blocking(start).await??;
     let (name, address) = (side.name(), side.address());
@@ -102,30 +102,34 @@ async fn play_all(
         side = tokio::task::spawn_blocking(kill).await??;
         for (vector, play) in vectors.iter().zip(&mut plays) {
             if let Some(script) = vector.after_kill {
-                play.again(1).await?;
+                play.reconnect(1).await?;
                 let played = script(play).await;
                 played.with_context(|| format!("{} on {name}, after the kill", vector.id))?;
             }
         }
     }
     drop(side);
-    Ok(plays.into_iter().map(Play::end_of_play).collect())
+    Ok(plays.into_iter().map(Play::into_transcript).collect())
 }
 
-fn compare(vector: &'static str, kafka: &play::Record, ours: &play::Record) -> Option<Difference> {
+fn compare(
+    vector: &'static str,
+    kafka: &play::Transcript,
+    ours: &play::Transcript,
+) -> Option<Difference> {
     let mut fields = Vec::new();
-    let mut shown = String::new();
+    let mut details = String::new();
     let count = kafka.steps.len().max(ours.steps.len());
     for number in 0..count {
         let (a, b) = (kafka.steps.get(number), ours.steps.get(number));
         let what = a.or(b).map_or("", |step| &step.what);
         let (Some(a), Some(b)) = (a, b) else {
             fields.push(what.to_owned());
-            writeln!(shown, "  step {number} {what}: one of both has it").ok();
+            writeln!(details, "  step {number} {what}: one of both has it").ok();
             continue;
         };
         for (path, kafka, ours) in fields::differing(&a.lines, &b.lines) {
-            let field = format!("{what} {}", fields::without_places(&path));
+            let field = format!("{what} {}", fields::without_indexes(&path));
             let field = field.trim_end().to_owned();
             if !fields.contains(&field) {
                 fields.push(field);
@@ -135,21 +139,21 @@ fn compare(vector: &'static str, kafka: &play::Record, ours: &play::Record) -> O
             let at = if path.is_empty() { "" } else { " " };
             // Writing to a string cannot fail.
             writeln!(
-                shown,
+                details,
                 "  step {number} {what}{at}{path}: Kafka {kafka}, ours {ours}"
             )
             .ok();
         }
     }
-    for missed in &ours.missed {
-        writeln!(shown, "  {missed}").ok();
+    for missed in &ours.failed_expectations {
+        writeln!(details, "  {missed}").ok();
     }
-    if fields.is_empty() && !ours.missed.is_empty() {
+    if fields.is_empty() && !ours.failed_expectations.is_empty() {
         fields.push("expected".to_owned());
     }
     (!fields.is_empty()).then_some(Difference {
         vector,
         fields,
-        shown,
+        details,
     })
 }

@@ -10,47 +10,46 @@ use futures_util::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Request;
 
-use super::fields::{Line, Names};
+use super::fields::{Line, Normalizer};
 use crate::raw::batch::{BatchSpec, Record as Message};
 use crate::raw::{RawClient, ops};
 
-/// Around the present, in ms: brokers have clocks and scripts take their time.
-const PRESENT: i64 = 120_000;
-/// How far the timestamps of batches lie back, in ms, so that none is taken for the present.
-const BACK: i64 = 1_800_000;
-/// How often something that comes by itself is looked for.
-const LOOK: Duration = Duration::from_millis(50);
-/// At most so often.
-const LOOKS: usize = 1200;
+/// Timestamps this close to the current time count as "now", to allow for the script's run time.
+const NOW_TOLERANCE_MS: i64 = 120_000;
+/// Age of batch timestamps, large enough that none counts as "now".
+const BATCH_AGE_MS: i64 = 1_800_000;
+/// Interval between polls for an asynchronous change.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const POLLS_MAX: usize = 1200;
 
-/// What a script does.
+/// The body of a vector.
 pub(super) type Script = for<'a> fn(&'a mut Play) -> BoxFuture<'a, Result<()>>;
 
-/// One answer, or what a script says itself.
+/// One response, or a value that the script recorded itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Step {
     pub(super) what: String,
     pub(super) lines: Vec<Line>,
 }
 
-/// What a broker did.
+/// Everything that a script recorded on one broker.
 #[derive(Debug, Default)]
-pub(super) struct Record {
+pub(super) struct Transcript {
     pub(super) steps: Vec<Step>,
-    /// What the script expected by a literal and did not get.
-    pub(super) missed: Vec<String>,
+    /// The script's literal expectations that were not met.
+    pub(super) failed_expectations: Vec<String>,
 }
 
-/// A script's view of the broker.
+/// One run of a script: its connection and its transcript.
 #[derive(Debug)]
 pub struct Play {
     address: String,
     client: RawClient,
     id: &'static str,
-    names: Names,
-    record: Record,
-    /// What the script remembers of before the kill.
-    pub(super) facts: Vec<i64>,
+    normalizer: Normalizer,
+    transcript: Transcript,
+    /// Values that the script keeps across the kill.
+    pub(super) saved: Vec<i64>,
 }
 
 /// The time, in ms since the epoch.
@@ -64,12 +63,12 @@ pub(super) fn now_ms() -> i64 {
 }
 
 /// The timestamp of batches: the same for both brokers.
-pub(super) fn stamp() -> i64 {
+pub(super) fn batch_timestamp() -> i64 {
     static STAMP: OnceLock<i64> = OnceLock::new();
-    *STAMP.get_or_init(|| now_ms() - BACK)
+    *STAMP.get_or_init(|| now_ms() - BATCH_AGE_MS)
 }
 
-/// Producer id (by its place among those that scripts choose), epoch, base sequence, record count.
+/// A batch: producer ID (relative to the scripts' ID range), epoch, base sequence, record count.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct P(pub i64, pub i16, pub i32, pub usize);
 
@@ -80,7 +79,7 @@ impl P {
             producer_id: if id < 0 { id } else { 7_000_000 + id },
             producer_epoch,
             base_sequence,
-            timestamp_ms: stamp(),
+            timestamp_ms: batch_timestamp(),
             records: (0..count)
                 .map(|i| Message::value(format!("v{i}")))
                 .collect(),
@@ -99,49 +98,48 @@ pub(super) fn plain(count: usize) -> Bytes {
 }
 
 impl Play {
-    /// A script's view, by a connection of its own.
+    /// Starts a run on its own connection.
     pub(super) async fn new(address: &str, id: &'static str) -> Result<Self> {
         let now = now_ms();
         Ok(Self {
             address: address.to_owned(),
             client: RawClient::connect(address).await?,
             id,
-            names: Names {
+            normalizer: Normalizer {
                 chosen: (7_000_000..7_000_100).collect(),
-                now: Some((now - PRESENT, now + 2 * PRESENT)),
-                ..Names::default()
+                now: Some((now - NOW_TOLERANCE_MS, now + 2 * NOW_TOLERANCE_MS)),
+                ..Normalizer::default()
             },
-            record: Record::default(),
-            facts: Vec::new(),
+            transcript: Transcript::default(),
+            saved: Vec::new(),
         })
     }
 
-    /// Connects again, when the broker that was killed leads the vector's topic.
-    pub(super) async fn again(&mut self, partitions: i32) -> Result<()> {
+    /// Reconnects, and waits until the restarted broker leads the vector's topic.
+    pub(super) async fn reconnect(&mut self, partitions: i32) -> Result<()> {
         self.client = RawClient::connect(&self.address).await?;
         let topic = self.topic();
         ops::await_topic(&mut self.client, &topic, partitions).await?;
         Ok(())
     }
 
-    /// What was recorded.
-    pub(super) fn end_of_play(self) -> Record {
-        self.record
+    pub(super) fn into_transcript(self) -> Transcript {
+        self.transcript
     }
 
-    /// The vector's topic; `-` and a word behind it for others.
+    /// The name of the vector's topic.
     pub(super) fn topic(&self) -> String {
         format!("of-{}", self.id)
     }
 
-    /// Creates the vector's topic, which is not part of the record.
+    /// Creates the vector's topic without recording the response.
     pub(super) async fn create(&mut self, partitions: i32, configs: &[(&str, &str)]) -> Result<()> {
         let topic = self.topic();
         ops::create_topic(&mut self.client, &topic, partitions, configs).await?;
         Ok(())
     }
 
-    /// Sends a request and records the answer.
+    /// Sends a request and records the response.
     pub(super) async fn call<R>(&mut self, request: &R, version: i16) -> Result<R::Response>
     where
         R: Request,
@@ -152,8 +150,8 @@ impl Play {
         Ok(response)
     }
 
-    /// Sends a request whose answer is not part of the record.
-    pub(super) async fn ask<R: Request>(
+    /// Sends a request without recording the response.
+    pub(super) async fn call_unrecorded<R: Request>(
         &mut self,
         request: &R,
         version: i16,
@@ -161,7 +159,7 @@ impl Play {
         self.client.call(request, version).await
     }
 
-    /// The connection, for what is not part of the record.
+    /// The connection, for requests that are not recorded.
     pub(super) fn client(&mut self) -> &mut RawClient {
         &mut self.client
     }
@@ -171,19 +169,19 @@ impl Play {
         RawClient::connect(&self.address).await
     }
 
-    /// Records an answer, or anything else.
+    /// Records a response or any other value.
     pub(super) fn record(&mut self, what: &str, value: &impl Debug) {
-        let lines = self.names.lines(value);
+        let lines = self.normalizer.lines(value);
         let what = what.to_owned();
-        self.record.steps.push(Step { what, lines });
+        self.transcript.steps.push(Step { what, lines });
     }
 
-    /// Expects a literal.
+    /// Notes a failed expectation if `got` is not `wanted`.
     #[allow(clippy::needless_pass_by_value, reason = "literals are values")]
     pub(super) fn expect<T: Debug + PartialEq>(&mut self, what: &str, got: T, wanted: T) {
         if got != wanted {
-            let said = format!("{what}: {got:?} where {wanted:?} is expected");
-            self.record.missed.push(said);
+            let message = format!("{what}: {got:?} where {wanted:?} is expected");
+            self.transcript.failed_expectations.push(message);
         }
     }
 
@@ -191,30 +189,35 @@ impl Play {
     pub(super) async fn produce(&mut self, batch: Bytes, code: i16, base: i64) -> Result<()> {
         let request = ops::produce_request(&self.topic(), 0, batch);
         let response = self.call(&request, 9).await?;
-        let answer = &response.responses[0].partition_responses[0];
+        let result = &response.responses[0].partition_responses[0];
         self.expect(
             "Produce",
-            (answer.error_code, answer.base_offset),
+            (result.error_code, result.base_offset),
             (code, base),
         );
         Ok(())
     }
 
-    /// Records the end of partition 0 and expects it.
-    pub(super) async fn end(&mut self, end: i64) -> Result<()> {
+    /// Records the end offset of partition 0 and compares it with `expect_end_offset`.
+    pub(super) async fn expect_end_offset(&mut self, expect_end_offset: i64) -> Result<()> {
         let topic = self.topic();
         let ends = ops::list_offsets(&mut self.client, &topic, 1, ops::LATEST).await?;
         self.record("end", &ends[0]);
-        self.expect("the end", ends[0], end);
+        self.expect("the end", ends[0], expect_end_offset);
         Ok(())
     }
 
-    /// Sends bytes on a connection of its own and records what becomes of them: `closed`, or the
-    /// answer in hexadecimal; expects that.
-    pub(super) async fn bytes(&mut self, what: &str, bytes: &[u8], wanted: &str) -> Result<()> {
+    /// Sends raw bytes on a new connection. Records the outcome, `closed` or the response in
+    /// hexadecimal, and compares it with `wanted`.
+    pub(super) async fn send_raw(
+        &mut self,
+        what: &str,
+        send_raw: &[u8],
+        wanted: &str,
+    ) -> Result<()> {
         let mut client = self.connect().await?;
-        // A broker may close before it has everything.
-        client.send_bytes(bytes).await.ok();
+        // A broker may close the connection before it has read everything.
+        client.send_bytes(send_raw).await.ok();
         let seen = match client.receive_frame().await {
             Ok(Some(frame)) => frame
                 .iter()
@@ -227,17 +230,17 @@ impl Play {
         Ok(())
     }
 
-    /// Asks again until an answer is as it should be; the answers are not part of the record.
-    pub(super) async fn until<R: Request>(
+    /// Repeats a request until `good` accepts the response. The responses are not recorded.
+    pub(super) async fn poll_until<R: Request>(
         &mut self,
         request: &R,
         version: i16,
         good: impl Fn(&R::Response) -> bool,
     ) -> Result<R::Response> {
-        let mut pace = tokio::time::interval(LOOK);
-        for _ in 0..LOOKS {
-            pace.tick().await;
-            let response = self.ask(request, version).await?;
+        let mut ticker = tokio::time::interval(POLL_INTERVAL);
+        for _ in 0..POLLS_MAX {
+            ticker.tick().await;
+            let response = self.call_unrecorded(request, version).await?;
             if good(&response) {
                 return Ok(response);
             }
@@ -251,7 +254,7 @@ fn api(key: i16) -> String {
     ApiKey::try_from(key).map_or_else(|()| key.to_string(), |key| format!("{key:?}"))
 }
 
-/// The only partition of an answer.
+/// Returns the single element of a list in a response.
 pub(super) fn only<T>(all: &[T]) -> Result<&T> {
     let [one] = all else {
         bail!("{} elements where one is due", all.len());

@@ -1,4 +1,4 @@
-//! A broker on which scripts play.
+//! A broker against which scripts run.
 
 use anyhow::Result;
 use tempfile::TempDir;
@@ -6,13 +6,13 @@ use tempfile::TempDir;
 use crate::gatewayproc::{Gateway, GatewayOptions};
 use crate::oracle::{KafkaNode, OracleOptions};
 
-/// What brokers are set to, beside what all of them are.
+/// Broker configuration in addition to `SHARED`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Setting {
-    /// Nothing else.
+    /// No additional settings.
     Plain,
-    /// No room for fetch sessions, and producers are forgotten soon.
-    Forgetful,
+    /// The fetch session cache has no slots, and producer IDs expire after a second.
+    ShortExpiry,
 }
 
 /// Settings of every broker, by Kafka's names.
@@ -20,25 +20,25 @@ const SHARED: [(&str, &str); 4] = [
     ("node.id", "1"),
     ("num.partitions", "4"),
     ("group.initial.rebalance.delay.ms", "0"),
-    // Some records are meant to be old.
+    // Retention must not delete the records with deliberately old timestamps.
     ("log.retention.ms", "-1"),
 ];
 
-const FORGETFUL: [(&str, &str); 3] = [
+const SHORT_EXPIRY: [(&str, &str); 3] = [
     ("max.incremental.fetch.session.cache.slots", "0"),
     ("producer.id.expiration.ms", "1000"),
     ("producer.id.expiration.check.interval.ms", "200"),
 ];
 
 impl Setting {
-    pub(super) const ALL: [Self; 2] = [Self::Plain, Self::Forgetful];
+    pub(super) const ALL: [Self; 2] = [Self::Plain, Self::ShortExpiry];
 
     fn settings(self) -> Vec<(String, String)> {
-        let further: &[(&str, &str)] = match self {
+        let extra: &[(&str, &str)] = match self {
             Self::Plain => &[],
-            Self::Forgetful => &FORGETFUL,
+            Self::ShortExpiry => &SHORT_EXPIRY,
         };
-        let all = SHARED.iter().chain(further);
+        let all = SHARED.iter().chain(extra);
         all.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
             .collect()
     }

@@ -1,5 +1,4 @@
-//! The broker under the load: a process on one port and one folder that can be killed and
-//! started again.
+//! The broker under test. It can be killed and restarted on the same port and directory.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -8,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 
+use super::deadline::{Deadline, POLL_INTERVAL, pause};
 use super::input::PARTITIONS;
-use super::wall::{Deadline, LOOK_EVERY, pause};
 use super::watermarks::WatermarkClient;
 use crate::cluster::Cluster;
 use crate::gatewayproc::{Gateway, GatewayOptions};
@@ -20,7 +19,7 @@ use crate::servers::{Product, Server};
 const START_LIMIT: Duration = Duration::from_mins(4);
 const SERVER_OUTAGE: Duration = Duration::from_secs(2);
 
-/// What is put under the load.
+/// The kind of broker under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The gateway.
@@ -46,7 +45,7 @@ impl Kind {
     }
 }
 
-/// A broker with its folder and its port, dead or alive.
+/// A running or killed broker, with its directory and port.
 #[derive(Debug)]
 pub struct Broker {
     node: Node,
@@ -73,10 +72,10 @@ impl Broker {
         Self::start_with(kind, dir, &[])
     }
 
-    /// [`Broker::start`] with further settings, by Kafka's names.
+    /// [`Broker::start`] with additional settings, by Kafka's names.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Broker::start`].
     pub fn start_with(kind: Kind, dir: &Path, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         Self::start_on(kind, (None, None, None), dir, settings)
     }
@@ -141,12 +140,12 @@ impl Broker {
             server,
         };
         if kind != Kind::Cluster {
-            broker.await_answer()?;
+            broker.await_response()?;
         }
         Ok(broker)
     }
 
-    /// What this is.
+    /// The kind of broker.
     pub fn kind(&self) -> Kind {
         match self.node {
             Node::Fencepost(_) => Kind::Fencepost,
@@ -190,7 +189,7 @@ impl Broker {
             Node::Fencepost(gateway) => gateway.process(),
             Node::Kafka(node) => node.process(),
             Node::Cluster(cluster, outages) => {
-                // The controller and a follower are struck in turn.
+                // Alternates between the controller and another broker.
                 let id = (cluster.controller()? + *outages % 2) % 3;
                 *outages += 1;
                 return match *outages % 3 {
@@ -214,28 +213,31 @@ impl Broker {
         match &mut self.node {
             Node::Fencepost(gateway) => {
                 gateway.restart()?;
-                let (told, serves) = (self.address.to_string(), gateway.address());
-                ensure!(told == serves, "told to serve {told}, serves {serves}");
+                let (expected, actual) = (self.address.to_string(), gateway.address());
+                ensure!(
+                    expected == actual,
+                    "told to serve {expected}, serves {actual}"
+                );
             }
             Node::Cluster(cluster, _) => return cluster.await_takeover().and(cluster.heal()),
             Node::Kafka(node) => node.restart()?,
         }
-        self.await_answer()
+        self.await_response()
     }
 
-    fn await_answer(&self) -> anyhow::Result<()> {
+    fn await_response(&self) -> anyhow::Result<()> {
         let deadline = Deadline::after(START_LIMIT);
         let mut probe = WatermarkClient::new(self.address, "probe");
         while let Err(error) = probe.latest() {
             deadline
                 .check("the broker's first answer")
                 .map_err(|late| late.context(error))?;
-            pause(LOOK_EVERY);
+            pause(POLL_INTERVAL);
         }
         Ok(())
     }
 
-    /// What it has logged.
+    /// The broker's log.
     pub fn log(&self) -> anyhow::Result<String> {
         match &self.node {
             Node::Fencepost(gateway) => gateway.log(),

@@ -8,34 +8,34 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::wall::{Deadline, LOOK_EVERY, pause};
+use super::deadline::{Deadline, POLL_INTERVAL, pause};
 use crate::oracle::{class_path, tool};
 use crate::process::repository;
 
 const TAIL_LINES: usize = 20;
 
-/// A running program; dropped, it is killed and reaped.
+/// A running program. Dropping it kills and reaps the process.
 #[derive(Debug)]
-pub struct Running {
+pub struct ChildProcess {
     name: String,
     child: Child,
     log: PathBuf,
 }
 
-/// Where a child's standard streams lead; standard error always goes to the log.
+/// Where a child's standard streams are connected. Standard error always goes to the log.
 #[derive(Debug)]
 pub enum Streams {
     /// Standard input is a pipe, standard output joins the log.
-    Fed,
+    StdinPiped,
     /// No standard input, standard output is a pipe.
-    Heard,
+    StdoutPiped,
     /// No standard input, standard output goes to this file.
-    Stored(PathBuf),
+    StdoutToFile(PathBuf),
     /// Standard input is a pipe, standard output goes to this file.
-    Led(PathBuf),
+    StdinPipedStdoutToFile(PathBuf),
 }
 
-impl Running {
+impl ChildProcess {
     /// Starts `command`; `dir` gets the file `<name>.log`, which is appended to.
     ///
     /// # Errors
@@ -49,10 +49,12 @@ impl Running {
         let log = dir.join(format!("{name}.log"));
         let file = File::options().create(true).append(true).open(&log)?;
         match streams {
-            Streams::Fed => command.stdin(Stdio::piped()).stdout(file.try_clone()?),
-            Streams::Heard => command.stdin(Stdio::null()).stdout(Stdio::piped()),
-            Streams::Stored(path) => command.stdin(Stdio::null()).stdout(File::create(path)?),
-            Streams::Led(path) => command.stdin(Stdio::piped()).stdout(File::create(path)?),
+            Streams::StdinPiped => command.stdin(Stdio::piped()).stdout(file.try_clone()?),
+            Streams::StdoutPiped => command.stdin(Stdio::null()).stdout(Stdio::piped()),
+            Streams::StdoutToFile(path) => command.stdin(Stdio::null()).stdout(File::create(path)?),
+            Streams::StdinPipedStdoutToFile(path) => {
+                command.stdin(Stdio::piped()).stdout(File::create(path)?)
+            }
         };
         let child = command.stderr(file).spawn().with_context(|| {
             let program = Path::new(command.get_program()).display();
@@ -82,7 +84,7 @@ impl Running {
     }
 
     /// The exit status, if the program has ended.
-    pub fn ended(&mut self) -> anyhow::Result<Option<ExitStatus>> {
+    pub fn try_wait(&mut self) -> anyhow::Result<Option<ExitStatus>> {
         Ok(self.child.try_wait()?)
     }
 
@@ -95,25 +97,25 @@ impl Running {
 
     /// SIGTERM. Harmless if it has ended.
     pub fn terminate(&mut self) -> anyhow::Result<()> {
-        if self.ended()?.is_none() {
+        if self.try_wait()?.is_none() {
             kill_process(Pid::from_child(&self.child), Signal::TERM)?;
         }
         Ok(())
     }
 
-    /// Waits for the program to end, however it does.
+    /// Waits for the program to exit with any status.
     ///
     /// # Errors
-    /// If it takes longer; the message has the end of its log.
-    pub fn end(&mut self, deadline: Deadline) -> anyhow::Result<ExitStatus> {
+    /// If the deadline passes. The message includes the tail of the log.
+    pub fn wait(&mut self, deadline: Deadline) -> anyhow::Result<ExitStatus> {
         loop {
-            if let Some(status) = self.ended()? {
+            if let Some(status) = self.try_wait()? {
                 return Ok(status);
             }
             if let Err(late) = deadline.check("its end") {
                 bail!("{}: {late}\n{}", self.name, self.tail());
             }
-            pause(LOOK_EVERY);
+            pause(POLL_INTERVAL);
         }
     }
 
@@ -121,8 +123,8 @@ impl Running {
     ///
     /// # Errors
     /// If it fails or takes longer; the message has the end of its log.
-    pub fn finish(&mut self, deadline: Deadline) -> anyhow::Result<()> {
-        let status = self.end(deadline)?;
+    pub fn wait_for_success(&mut self, deadline: Deadline) -> anyhow::Result<()> {
+        let status = self.wait(deadline)?;
         ensure!(
             status.success(),
             "{} ended with {status}\n{}",
@@ -142,7 +144,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         if let Err(error) = self.kill() {
             tracing::warn!(name = self.name, %error, "a child process could not be ended");
@@ -165,7 +167,7 @@ pub fn java(class: &str) -> anyhow::Result<Command> {
     Ok(java_on(&class_path()?, class))
 }
 
-/// A program of ours among `classes`, with the jars of Apache Kafka.
+/// A test program compiled into `classes`, with Apache Kafka's jars on the class path.
 pub fn java_from(classes: &Path, class: &str) -> anyhow::Result<Command> {
     let class_path = format!("{}:{}", classes.display(), class_path()?);
     Ok(java_on(&class_path, class))
@@ -181,13 +183,16 @@ fn java_on(class_path: &str, class: &str) -> Command {
 }
 
 /// Fails with advice unless `path` is a file.
-pub fn need(path: &Path, advice: &str) -> anyhow::Result<()> {
+pub fn require_file(path: &Path, advice: &str) -> anyhow::Result<()> {
     ensure!(path.is_file(), "{} is not there: {advice}", path.display());
     Ok(())
 }
 
 /// `command` with arguments, for building commands in one expression.
-pub fn with<S: AsRef<OsStr>>(mut command: Command, args: impl IntoIterator<Item = S>) -> Command {
+pub fn with_args<S: AsRef<OsStr>>(
+    mut command: Command,
+    args: impl IntoIterator<Item = S>,
+) -> Command {
     command.args(args);
     command
 }

@@ -1,9 +1,8 @@
-//! The clients: how each is told to write and to read.
+//! The command lines with which each client produces and consumes.
 //!
-//! Every writer has idempotence on, takes acknowledgements from all replicas, and gets
-//! [`DELIVERY_MS`] to deliver a record; every reader reads all partitions from their start
-//! without a group. All else is the client's default, but for short pauses between attempts to
-//! reach a broker that is away.
+//! Every writer uses idempotence, `acks=all` and a delivery timeout of [`DELIVERY_MS`]. Every
+//! reader reads all partitions from the beginning, without a group. Other settings are the client's
+//! defaults, except for short retry and reconnect backoffs.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -11,16 +10,16 @@ use std::process::Command;
 
 use anyhow::Context as _;
 
-use super::child::{Running, Streams, java, need, with};
+use super::child::{ChildProcess, Streams, java, require_file, with_args};
+use super::deadline::Deadline;
 use super::input::{PARTITIONS, Placement};
-use super::verdict::{Read, parse};
-use super::wall::Deadline;
+use super::verdict::{Consumed, parse};
 use super::watermarks::Watermarks;
 use crate::process::{cache_dir, repository};
 
-/// Time that writers have for one record, in milliseconds: more than all restarts take.
+/// The writers' delivery timeout, which is longer than all restarts together.
 pub const DELIVERY_MS: u32 = 180_000;
-pub(crate) const LIBRDKAFKA_PATIENCE: [&str; 3] = [
+pub(crate) const LIBRDKAFKA_BACKOFF: [&str; 3] = [
     "reconnect.backoff.ms=10",
     "reconnect.backoff.max.ms=100",
     "retry.backoff.ms=20",
@@ -62,7 +61,8 @@ impl Client {
         }
     }
 
-    /// What this client's writer is fed. The tools take no partition per record.
+    /// How this client's writer chooses partitions. The command-line tools cannot set one per
+    /// record.
     pub fn placement(self) -> Placement {
         match self {
             Self::Kcat | Self::JavaConsole => Placement::Keyed,
@@ -79,33 +79,34 @@ impl Client {
         match self {
             Self::Kcat => Ok(kcat_writer(&broker, target.topic)),
             Self::JavaConsole => java_writer(&broker, target.topic),
-            Self::RustRdkafka | Self::PythonConfluent | Self::FranzGo => {
-                Ok(with(self.program()?, ["produce", &broker, target.topic]))
-            }
+            Self::RustRdkafka | Self::PythonConfluent | Self::FranzGo => Ok(with_args(
+                self.program()?,
+                ["produce", &broker, target.topic],
+            )),
         }
     }
 
     /// Reads every record below `ends` from every partition.
     ///
     /// # Errors
-    /// If the client is missing, fails, does not end in time, or prints what is no record.
+    /// If the client is missing, fails, times out, or prints a line that is not a record.
     pub fn read(
         self,
         target: Target<'_>,
         ends: &Watermarks,
         dir: &Path,
         deadline: Deadline,
-    ) -> anyhow::Result<Read> {
+    ) -> anyhow::Result<Consumed> {
         let mut started = Vec::new();
         for (number, command) in self.readers(target, ends)?.into_iter().enumerate() {
             let name = format!("reader-{}-{number}", self.name());
             let output = dir.join(format!("{name}.out"));
-            let stdout = Streams::Stored(output.clone());
-            started.push((Running::start(&name, command, stdout, dir)?, output));
+            let stdout = Streams::StdoutToFile(output.clone());
+            started.push((ChildProcess::start(&name, command, stdout, dir)?, output));
         }
-        let mut read = Read::new();
+        let mut read = Consumed::new();
         for (mut running, output) in started {
-            running.finish(deadline)?;
+            running.wait_for_success(deadline)?;
             let text = std::fs::read(&output)?;
             parse(&text, &mut read).with_context(|| running.tail())?;
         }
@@ -118,7 +119,7 @@ impl Client {
         let count = ends.iter().sum::<i64>().to_string();
         match self {
             Self::Kcat => Ok(vec![kcat_reader(&broker, target.topic)]),
-            // It reads a single partition when it is to do without a group.
+            // Without a group, the console consumer reads only one partition.
             Self::JavaConsole => ends
                 .iter()
                 .enumerate()
@@ -127,7 +128,7 @@ impl Client {
                 .collect(),
             Self::RustRdkafka | Self::PythonConfluent | Self::FranzGo => {
                 let args = ["consume", &broker, target.topic, &partitions, &count];
-                Ok(vec![with(self.program()?, args)])
+                Ok(vec![with_args(self.program()?, args)])
             }
         }
     }
@@ -138,14 +139,14 @@ impl Client {
         match self {
             Self::FranzGo => {
                 let path = clients.join("bin").join("flights-franz-go");
-                need(&path, "run scripts/setup-clients.sh go")?;
+                require_file(&path, "run scripts/setup-clients.sh go")?;
                 Ok(Command::new(path))
             }
             Self::PythonConfluent => {
                 let path = clients.join("venv").join("bin").join("python");
-                need(&path, "run scripts/setup-clients.sh python")?;
+                require_file(&path, "run scripts/setup-clients.sh python")?;
                 let script = repository().join("tests/clients/python/flights.py");
-                Ok(with(Command::new(path), [script]))
+                Ok(with_args(Command::new(path), [script]))
             }
             Self::RustRdkafka => Ok(Command::new(rdkafka_program()?)),
             Self::Kcat | Self::JavaConsole => anyhow::bail!("{self:?} is no program of ours"),
@@ -156,27 +157,27 @@ impl Client {
 /// The program in `tests/clients/rust/flights.rs`.
 pub(crate) fn rdkafka_program() -> anyhow::Result<PathBuf> {
     let path = cache_dir().join("clients/suites-rust/bin/flights-rdkafka");
-    need(&path, "run scripts/setup-clients.sh suites-rust")?;
+    require_file(&path, "run scripts/setup-clients.sh suites-rust")?;
     Ok(path)
 }
 
 fn kcat(broker: &str, topic: &str) -> Command {
-    let mut command = with(Command::new("kcat"), ["-b", broker, "-t", topic, "-E"]);
-    for property in LIBRDKAFKA_PATIENCE {
+    let mut command = with_args(Command::new("kcat"), ["-b", broker, "-t", topic, "-E"]);
+    for property in LIBRDKAFKA_BACKOFF {
         command.args(["-X", property]);
     }
     command
 }
 
 fn kcat_writer(broker: &str, topic: &str) -> Command {
-    let mut command = with(kcat(broker, topic), ["-P", "-K", "\t"]);
+    let mut command = with_args(kcat(broker, topic), ["-P", "-K", "\t"]);
     command.args(["-X", "enable.idempotence=true", "-X", "acks=all"]);
     command.args(["-X", &format!("message.timeout.ms={DELIVERY_MS}")]);
     command
 }
 
 fn kcat_reader(broker: &str, topic: &str) -> Command {
-    with(
+    with_args(
         kcat(broker, topic),
         [
             "-C",
@@ -195,7 +196,7 @@ fn java_writer(broker: &str, topic: &str) -> anyhow::Result<Command> {
     command.args(["--bootstrap-server", broker, "--topic", topic]);
     command.args(["--reader-property", "parse.key=true"]);
     command.args(["--reader-property", "key.separator=\t"]);
-    // The tool has weaker defaults than the producer in it, so each is said here.
+    // The tool overrides the producer's defaults with weaker ones, so they are set explicitly.
     command.args(["--message-send-max-retries", &i32::MAX.to_string()]);
     command.args(["--request-timeout-ms", "5000"]);
     command.args(["--max-block-ms", &DELIVERY_MS.to_string()]);

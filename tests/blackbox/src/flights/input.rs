@@ -1,4 +1,4 @@
-//! The flights, and how each client's copy of them names a partition.
+//! The flights data set, and how its records are assigned to partitions.
 
 use std::ops::Range;
 use std::path::Path;
@@ -18,10 +18,10 @@ pub struct Flights {
     lines: Vec<Range<usize>>,
 }
 
-/// What decides the partition of a record.
+/// How the partition of a record is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// The client is told: record `n` goes to partition `n % PARTITIONS`, without a key.
+    /// Record `n` goes to partition `n % PARTITIONS`, without a key.
     Explicit,
     /// The client's own hash of the key, which is the tail number of the plane.
     Keyed,

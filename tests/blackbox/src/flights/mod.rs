@@ -1,18 +1,17 @@
-//! Real clients move a real data set while the broker dies under them.
+//! Real clients copy a real data set while the broker is killed repeatedly.
 //!
-//! [`scenario::run`] lets one client write every flight of nycflights13, kills the broker with
-//! SIGKILL at seeded moments while it does, and lets another client read everything back. The
-//! judge is [`verdict`], which knows only the input and what the reader printed.
+//! In [`scenario::run`], one client writes every flight of nycflights13 while the broker gets
+//! SIGKILL at seeded moments, and another client reads everything back. [`verdict`] checks the
+//! result using only the input and the reader's output.
 //!
-//! What this does not do: install anything (`scripts/setup-clients.sh` does) or skip a client
-//! whose runtime is missing (that is an error).
+//! `scripts/setup-clients.sh` installs the clients. A missing client is an error, not a skip.
 
 pub mod broker;
 pub mod child;
 pub mod clients;
+pub mod deadline;
 pub mod input;
 pub mod scenario;
 pub mod supervisor;
 pub mod verdict;
-pub mod wall;
 pub mod watermarks;

@@ -1,8 +1,8 @@
 //! One writer, one reader, and a broker that is killed while the writer writes.
 //!
-//! The supervisor feeds the writer. It keeps at most [`WINDOW`] records between what the broker
-//! shows and what the writer got, and plans the kills by what the broker shows: so a kill always
-//! finds a writer with records in hand, and no writer is done before the last kill.
+//! The supervisor feeds the writer at most [`WINDOW`] records past the high watermarks, and
+//! schedules the kills by the high watermarks. Every kill therefore hits a writer with records in
+//! flight, and no writer finishes before the last kill.
 
 use std::io::{BufWriter, Write as _};
 use std::path::Path;
@@ -13,19 +13,19 @@ use anyhow::{Context as _, bail, ensure};
 use parking_lot::{Condvar, Mutex};
 
 use super::broker::{Broker, Kind};
-use super::child::{Running, Streams, java, with};
+use super::child::{ChildProcess, Streams, java, with_args};
 use super::clients::{Client, Target};
+use super::deadline::{Deadline, POLL_INTERVAL, pause};
 use super::input::{FLIGHTS, Flights, PARTITIONS, Placement};
 use super::verdict;
-use super::wall::{Deadline, LOOK_EVERY, pause};
 use super::watermarks::{ABSENT, WatermarkClient, Watermarks};
 use crate::process::cache_dir;
 
-/// Most records that a writer holds and the broker does not show yet.
+/// Maximum number of records that the writer has received and that are not yet visible.
 pub const WINDOW: usize = 20_000;
 const WRITE_LIMIT: Duration = Duration::from_mins(8);
 const READ_LIMIT: Duration = Duration::from_mins(4);
-/// A kill comes up to this long after the broker has shown the record that triggers it.
+/// Maximum delay between a kill's trigger record becoming visible and the kill.
 const KILL_DELAY_US_MAX: u64 = 8_000;
 
 /// A scenario.
@@ -41,7 +41,7 @@ pub struct Scenario {
     pub seed: u64,
 }
 
-/// What a scenario that went well can say.
+/// The result of a successful scenario.
 #[derive(Clone, Copy, Debug)]
 pub struct Report {
     /// Kills under load.
@@ -80,13 +80,13 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
         scenario.kills
     );
 
-    // The reader meets a broker that only has what is on disk.
+    // After this restart, the reader sees only data that reached the disk.
     broker.kill()?;
     broker.restart()?;
     let deadline = Deadline::after(READ_LIMIT);
-    let ends = settle(target, deadline)?;
+    let ends = await_watermarks(target, deadline)?;
     let read = scenario.reader.read(target, &ends, dir, deadline)?;
-    verdict::judge(&flights, scenario.writer.placement(), &read)?;
+    verdict::verify(&flights, scenario.writer.placement(), &read)?;
     broker.kill()?;
     Ok(Report {
         kills,
@@ -97,38 +97,38 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
 
 /// Creates the topic and waits until every partition has its leader.
 ///
-/// Left to the writer's first metadata request, Apache Kafka 4.3.1 makes the broker leader of one
-/// partition after the other: it can refuse a producer's first batch on a partition as not the
-/// leader and then accept the second one, which was in flight already, as the first of a producer
-/// that it does not know. The first is then out of order until its delivery time is over.
+/// With auto-creation, Apache Kafka 4.3.1 becomes leader of the partitions one by one. It can
+/// reject a producer's first batch with NOT_LEADER_OR_FOLLOWER (6) and then accept the second,
+/// already in flight, as the first batch of an unknown producer. Retries of the first batch are
+/// then out of order until the delivery timeout.
 fn create_topic(target: Target<'_>, dir: &Path) -> anyhow::Result<()> {
     let command = java("org.apache.kafka.tools.TopicCommand")?;
     let broker = target.broker.to_string();
     let partitions = PARTITIONS.to_string();
-    let command = with(command, ["--bootstrap-server", &broker, "--create"]);
-    let command = with(
+    let command = with_args(command, ["--bootstrap-server", &broker, "--create"]);
+    let command = with_args(
         command,
         ["--topic", target.topic, "--partitions", &partitions],
     );
-    let stdout = Streams::Stored(dir.join("create-topic.out"));
+    let stdout = Streams::StdoutToFile(dir.join("create-topic.out"));
     let deadline = Deadline::after(READ_LIMIT);
-    Running::start("create-topic", command, stdout, dir)?.finish(deadline)?;
-    while settle(target, deadline)?.contains(&ABSENT) {
+    ChildProcess::start("create-topic", command, stdout, dir)?.wait_for_success(deadline)?;
+    while await_watermarks(target, deadline)?.contains(&ABSENT) {
         deadline.check("the topic's last partition")?;
-        pause(LOOK_EVERY);
+        pause(POLL_INTERVAL);
     }
     Ok(())
 }
 
-/// The watermarks, as soon as the broker answers for all partitions.
-fn settle(target: Target<'_>, deadline: Deadline) -> anyhow::Result<Watermarks> {
+/// Retries ListOffsets until it succeeds for all partitions.
+fn await_watermarks(target: Target<'_>, deadline: Deadline) -> anyhow::Result<Watermarks> {
     let mut client = WatermarkClient::new(target.broker, target.topic);
     loop {
         match client.latest() {
             Ok(ends) => return Ok(ends),
             Err(error) => deadline.check("an answer to ListOffsets").context(error)?,
         }
-        pause(LOOK_EVERY);
+        pause(POLL_INTERVAL);
     }
 }
 
@@ -148,7 +148,7 @@ fn write(
 ) -> anyhow::Result<usize> {
     let command = scenario.writer.writer(target)?;
     let name = format!("writer-{}", scenario.writer.name());
-    let mut writer = Running::start(&name, command, Streams::Fed, dir)?;
+    let mut writer = ChildProcess::start(&name, command, Streams::StdinPiped, dir)?;
     let stdin = writer.take_stdin()?;
     let gate = Gate::default();
     let placement = scenario.writer.placement();
@@ -156,7 +156,7 @@ fn write(
         let feeder = scope.spawn(|| feed(flights, placement, &gate, stdin));
         let supervised = supervise(scenario, target, broker, &mut writer, &gate);
         if supervised.is_err() {
-            // The feeder may sit in a write to a program that no longer reads.
+            // The feeder may be blocked writing to a program that no longer reads.
             writer.kill()?;
         }
         gate.open();
@@ -173,7 +173,7 @@ fn supervise(
     scenario: Scenario,
     target: Target<'_>,
     broker: &mut Broker,
-    writer: &mut Running,
+    writer: &mut ChildProcess,
     gate: &Gate,
 ) -> anyhow::Result<usize> {
     let deadline = Deadline::after(WRITE_LIMIT);
@@ -182,8 +182,8 @@ fn supervise(
     let mut watermarks = WatermarkClient::new(target.broker, target.topic);
     let (mut kills, mut last) = (0, [ABSENT; PARTITIONS]);
     loop {
-        if writer.ended()?.is_some() {
-            writer.finish(deadline)?;
+        if writer.try_wait()?.is_some() {
+            writer.wait_for_success(deadline)?;
             return Ok(kills);
         }
         if let Err(late) = deadline.check("the end of the writing") {
@@ -195,8 +195,8 @@ fn supervise(
         match watermarks.latest() {
             // For a moment after a restart Apache Kafka knows no topic.
             Ok(now) if broker.kind() == Kind::Kafka && now.contains(&ABSENT) => {}
-            Ok(now) => last = grown(&last, now)?,
-            // The broker was just killed, or is about to say who leads.
+            Ok(now) => last = ensure_monotonic(&last, now)?,
+            // The broker was just killed, or is not yet the leader.
             Err(_) => {}
         }
         let visible = usize::try_from(last.iter().filter(|end| **end != ABSENT).sum::<i64>())?;
@@ -204,7 +204,7 @@ fn supervise(
         if plan.get(kills).is_some_and(|trigger| *trigger <= visible) {
             pause(Duration::from_micros(rng.u64(0..=KILL_DELAY_US_MAX)));
             ensure!(
-                writer.ended()?.is_none(),
+                writer.try_wait()?.is_none(),
                 "the writer ended early\n{}",
                 writer.tail()
             );
@@ -212,12 +212,12 @@ fn supervise(
             kills += 1;
             broker.restart()?;
         }
-        pause(LOOK_EVERY);
+        pause(POLL_INTERVAL);
     }
 }
 
-/// `now`, if nothing that was visible is gone.
-fn grown(last: &Watermarks, now: Watermarks) -> anyhow::Result<Watermarks> {
+/// Returns `now`, or fails if a high watermark has moved backwards.
+fn ensure_monotonic(last: &Watermarks, now: Watermarks) -> anyhow::Result<Watermarks> {
     for (partition, (now, last)) in now.iter().zip(last).enumerate() {
         ensure!(
             now >= last,
@@ -227,7 +227,7 @@ fn grown(last: &Watermarks, now: Watermarks) -> anyhow::Result<Watermarks> {
     Ok(now)
 }
 
-/// How many records the feeder may have passed on.
+/// Limits how many records the feeder may pass to the writer.
 #[derive(Debug, Default)]
 struct Gate {
     allowed: Mutex<usize>,
@@ -247,8 +247,8 @@ impl Gate {
         self.allow(usize::MAX);
     }
 
-    /// Waits until more than `fed` records are allowed and says how many.
-    fn beyond(&self, fed: usize) -> usize {
+    /// Waits until more than `fed` records are allowed, and returns the new limit.
+    fn wait_beyond(&self, fed: usize) -> usize {
         let mut allowed = self.allowed.lock();
         while *allowed <= fed {
             self.moved.wait(&mut allowed);
@@ -268,7 +268,7 @@ fn feed(
     for (number, value) in flights.values().enumerate() {
         if number >= allowed {
             out.flush()?;
-            allowed = gate.beyond(number);
+            allowed = gate.wait_beyond(number);
         }
         placement.write_line(number, value, &mut line);
         out.write_all(&line)?;

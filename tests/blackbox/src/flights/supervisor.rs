@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 use anyhow::Context as _;
 use tokio::runtime::Runtime;
 
-use super::wall::{Deadline, LOOK_EVERY, pause};
-use crate::raw::route::{self, Duty};
+use super::deadline::{Deadline, POLL_INTERVAL, pause};
+use crate::raw::route::{self, Role};
 use crate::raw::{RawClient, group};
 
-/// A connection with the runtime that it lives on; none after a kill, until it is needed.
+/// A connection and its runtime. After a kill, it reconnects on demand.
 #[derive(Debug)]
 pub struct Supervisor {
-    /// What the connection lives on.
+    /// The runtime that drives the connection.
     pub runtime: Runtime,
     /// The connection.
     pub client: Option<RawClient>,
@@ -30,10 +30,11 @@ impl Supervisor {
         })
     }
 
-    /// The committed offsets of a group, which may be refused for a moment after a kill.
+    /// Fetches a group's committed offsets. Retries, because OffsetFetch fails briefly after a
+    /// kill.
     ///
     /// # Errors
-    /// If they are refused until the deadline.
+    /// If the request still fails at the deadline.
     pub fn committed(
         &mut self,
         address: SocketAddr,
@@ -45,22 +46,22 @@ impl Supervisor {
         let partitions = i32::try_from(partitions)?;
         loop {
             let client = self.client.take();
-            let asked = self.runtime.block_on(async {
+            let fetched = self.runtime.block_on(async {
                 let mut client = match client {
                     Some(client) => client,
-                    None => route::connect(&address.to_string(), Duty::Group(group)).await?,
+                    None => route::connect(&address.to_string(), Role::Group(group)).await?,
                 };
                 let offsets = group::committed(&mut client, group, topic, partitions).await?;
                 anyhow::Ok((client, offsets))
             });
-            match asked {
+            match fetched {
                 Ok((client, offsets)) => {
                     self.client = Some(client);
                     return Ok(offsets);
                 }
                 Err(error) => deadline.check("committed offsets").context(error)?,
             }
-            pause(LOOK_EVERY);
+            pause(POLL_INTERVAL);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Compares what a reader saw with what a writer was given.
 //!
-//! Per partition the records read must be exactly the records meant for it, in input order, at
-//! offsets 0, 1, 2, ...: that one comparison covers loss, duplicates, order, damage and strays.
-//! Under [`Placement::Keyed`] the partition of a key is learnt from its first record read.
+//! Each partition must contain exactly its expected records, in input order, at offsets 0, 1, 2 and
+//! so on. That one comparison detects loss, duplicates, reordering, corruption and unexpected
+//! records. With [`Placement::Keyed`], a key's partition is taken from its first consumed record.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -13,7 +13,7 @@ use super::input::{Flights, PARTITIONS, Placement, key_of};
 
 /// One record as a reader printed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct ConsumedRecord {
     /// Offset within its partition.
     pub offset: u64,
     /// Key; empty where the record has none.
@@ -23,14 +23,14 @@ pub struct Seen {
 }
 
 /// All records read, by partition, in the order of reading.
-pub type Read = Vec<Vec<Seen>>;
+pub type Consumed = Vec<Vec<ConsumedRecord>>;
 
 /// Reads the lines `partition TAB offset TAB key TAB value`, where Apache Kafka's console
 /// consumer writes `Partition:` and `Offset:` before the numbers.
 ///
 /// # Errors
 /// At the first line of another shape.
-pub fn parse(output: &[u8], read: &mut Read) -> anyhow::Result<()> {
+pub fn parse(output: &[u8], read: &mut Consumed) -> anyhow::Result<()> {
     read.resize_with(PARTITIONS, Vec::new);
     for line in output
         .split(|byte| *byte == b'\n')
@@ -49,7 +49,7 @@ pub fn parse(output: &[u8], read: &mut Read) -> anyhow::Result<()> {
         };
         read.get_mut(partition)
             .with_context(shape)?
-            .push(Seen { offset, key, value });
+            .push(ConsumedRecord { offset, key, value });
     }
     Ok(())
 }
@@ -59,11 +59,11 @@ fn number<T: std::str::FromStr>(field: &[u8], prefix: &str) -> Option<T> {
     text.strip_prefix(prefix).unwrap_or(text).parse().ok()
 }
 
-/// Judges `read` against the input.
+/// Compares `read` with the input.
 ///
 /// # Errors
-/// Lists for every partition that is not as it must be how it differs.
-pub fn judge(flights: &Flights, placement: Placement, read: &Read) -> anyhow::Result<()> {
+/// Describes the difference for each partition that does not match.
+pub fn verify(flights: &Flights, placement: Placement, read: &Consumed) -> anyhow::Result<()> {
     ensure!(
         read.len() == PARTITIONS,
         "{} partitions, not {PARTITIONS}",
@@ -95,33 +95,33 @@ fn explicit(flights: &Flights) -> Expected<'_> {
     expected
 }
 
-fn keyed<'a>(flights: &'a Flights, read: &Read) -> anyhow::Result<Expected<'a>> {
-    let mut homes: HashMap<&[u8], usize> = HashMap::new();
+fn keyed<'a>(flights: &'a Flights, read: &Consumed) -> anyhow::Result<Expected<'a>> {
+    let mut key_partitions: HashMap<&[u8], usize> = HashMap::new();
     for (partition, records) in read.iter().enumerate() {
         ensure!(!records.is_empty(), "no key went to partition {partition}");
         for record in records {
-            let home = *homes.entry(&record.key).or_insert(partition);
-            if home != partition {
+            let key_partition = *key_partitions.entry(&record.key).or_insert(partition);
+            if key_partition != partition {
                 let key = String::from_utf8_lossy(&record.key);
-                bail!("key {key} is in partitions {home} and {partition}");
+                bail!("key {key} is in partitions {key_partition} and {partition}");
             }
         }
     }
     let mut expected = vec![Vec::new(); PARTITIONS];
     for value in flights.values() {
         let key = key_of(value);
-        let Some(home) = homes.get(key) else {
+        let Some(key_partition) = key_partitions.get(key) else {
             bail!(
                 "no record with key {} came back",
                 String::from_utf8_lossy(key)
             );
         };
-        expected[*home].push(value);
+        expected[*key_partition].push(value);
     }
     Ok(expected)
 }
 
-fn difference(placement: Placement, want: &[&[u8]], got: &[Seen]) -> Option<String> {
+fn difference(placement: Placement, want: &[&[u8]], got: &[ConsumedRecord]) -> Option<String> {
     if let Some((place, seen)) = got
         .iter()
         .enumerate()

@@ -1,4 +1,4 @@
-//! Asks a broker how far each partition of a topic is visible: ListOffsets, latest.
+//! Queries the high watermarks of a topic with ListOffsets.
 //!
 //! This is how the scenario knows the load's progress without trusting the writer.
 
@@ -18,8 +18,8 @@ use super::input::PARTITIONS;
 
 const LIST_OFFSETS_VERSION: i16 = 7;
 const LATEST: i64 = -1;
-const ANSWER_LEN_MAX: usize = 1 << 16;
-const PATIENCE: Duration = Duration::from_secs(5);
+const RESPONSE_LEN_MAX: usize = 1 << 16;
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// High watermark of every partition; [`ABSENT`] where the broker has no such partition yet.
 pub type Watermarks = [i64; PARTITIONS];
@@ -35,7 +35,7 @@ pub struct WatermarkClient {
 }
 
 impl WatermarkClient {
-    /// A client for one topic; nothing is dialled yet.
+    /// A client for one topic. It connects on first use.
     pub fn new(broker: SocketAddr, topic: &str) -> Self {
         let topic = TopicName(StrBytes::from_string(topic.to_owned()));
         Self {
@@ -45,17 +45,17 @@ impl WatermarkClient {
         }
     }
 
-    /// The watermarks now. After an error the next call dials again.
+    /// The current high watermarks. After an error, the next call reconnects.
     ///
     /// # Errors
-    /// If the broker is not there, goes away, or answers what is no answer.
+    /// If the broker is unreachable, disconnects, or sends an invalid response.
     pub fn latest(&mut self) -> anyhow::Result<Watermarks> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => dial(self.broker)?,
+            None => connect(self.broker)?,
         };
-        let answer = exchange(&mut connection, &self.request()?)?;
-        let watermarks = read_answer(answer)?;
+        let response = exchange(&mut connection, &self.request()?)?;
+        let watermarks = parse_response(response)?;
         self.connection = Some(connection);
         Ok(watermarks)
     }
@@ -88,10 +88,10 @@ impl WatermarkClient {
     }
 }
 
-fn dial(broker: SocketAddr) -> anyhow::Result<TcpStream> {
-    let connection = TcpStream::connect_timeout(&broker, PATIENCE)?;
-    connection.set_read_timeout(Some(PATIENCE))?;
-    connection.set_write_timeout(Some(PATIENCE))?;
+fn connect(broker: SocketAddr) -> anyhow::Result<TcpStream> {
+    let connection = TcpStream::connect_timeout(&broker, TIMEOUT)?;
+    connection.set_read_timeout(Some(TIMEOUT))?;
+    connection.set_write_timeout(Some(TIMEOUT))?;
     connection.set_nodelay(true)?;
     Ok(connection)
 }
@@ -102,19 +102,19 @@ fn exchange(connection: &mut TcpStream, request: &[u8]) -> anyhow::Result<Bytes>
     connection.read_exact(&mut len)?;
     let len = usize::try_from(u32::from_be_bytes(len))?;
     ensure!(
-        len <= ANSWER_LEN_MAX,
+        len <= RESPONSE_LEN_MAX,
         "an answer of {len} bytes to ListOffsets"
     );
-    let mut answer = vec![0; len];
-    connection.read_exact(&mut answer)?;
-    Ok(answer.into())
+    let mut response = vec![0; len];
+    connection.read_exact(&mut response)?;
+    Ok(response.into())
 }
 
-fn read_answer(mut answer: Bytes) -> anyhow::Result<Watermarks> {
+fn parse_response(mut response: Bytes) -> anyhow::Result<Watermarks> {
     const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
     let header_version = ApiKey::ListOffsets.response_header_version(LIST_OFFSETS_VERSION);
-    ResponseHeader::decode(&mut answer, header_version)?;
-    let body = ListOffsetsResponse::decode(&mut answer, LIST_OFFSETS_VERSION)?;
+    ResponseHeader::decode(&mut response, header_version)?;
+    let body = ListOffsetsResponse::decode(&mut response, LIST_OFFSETS_VERSION)?;
     let mut watermarks = [ABSENT; PARTITIONS];
     for partition in body.topics.iter().flat_map(|topic| &topic.partitions) {
         let index = usize::try_from(partition.partition_index)?;

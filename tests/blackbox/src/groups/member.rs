@@ -1,4 +1,4 @@
-//! The members: how each client is told to read in a group, and how it is told to leave.
+//! Group members: how each client is started as a consumer, and how it is stopped.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -6,14 +6,14 @@ use std::process::{ChildStdin, Command};
 
 use anyhow::{Context as _, ensure};
 
-use crate::flights::child::{Running, Streams, java, java_from, need, with};
-use crate::flights::clients::{LIBRDKAFKA_PATIENCE, rdkafka_program};
-use crate::flights::wall::Deadline;
+use crate::flights::child::{ChildProcess, Streams, java, java_from, require_file, with_args};
+use crate::flights::clients::{LIBRDKAFKA_BACKOFF, rdkafka_program};
+use crate::flights::deadline::Deadline;
 use crate::process::{cache_dir, repository};
 
-/// Time after which a silent member is out, in milliseconds; every member has it.
+/// The session timeout of every member.
 pub const SESSION_MS: u32 = 6_000;
-/// Pause between heartbeats of a member, in milliseconds.
+/// The heartbeat interval of every member.
 const HEARTBEAT_MS: u32 = 200;
 /// The same two for the consumer protocol, in which the broker sets them.
 pub const CONSUMER_TIMING: [(&str, &str); 4] = [
@@ -22,21 +22,21 @@ pub const CONSUMER_TIMING: [(&str, &str); 4] = [
     ("group.consumer.heartbeat.interval.ms", "200"),
     ("group.consumer.min.heartbeat.interval.ms", "200"),
 ];
-/// Pause between commits of a client that commits by itself, in milliseconds.
+/// The commit interval of clients that use auto-commit.
 const AUTO_COMMIT_MS: u32 = 100;
-/// How a JVM ends on SIGTERM when its hooks are done: 128 and the signal.
+/// A JVM's exit code after SIGTERM and its shutdown hooks: 128 plus the signal number.
 const ENDED_BY_TERM: i32 = 143;
 
-/// A client with an assignor of it, by the client's name for it.
+/// A client, with its own name for the assignor to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Client {
     /// librdkafka through the crate rdkafka.
     Rdkafka(&'static str),
-    /// kcat; commits by itself.
+    /// kcat, with auto-commit.
     Kcat,
-    /// The console consumer of Apache Kafka; commits by itself.
+    /// Apache Kafka's console consumer, with auto-commit.
     JavaConsole,
-    /// Apache Kafka's consumer, which waits for the answer to each commit.
+    /// Apache Kafka's consumer, with synchronous commits.
     Java(&'static str),
     /// The same with a group instance id.
     JavaStatic(&'static str),
@@ -48,7 +48,7 @@ pub enum Client {
     KafkaPython(&'static str),
     /// aiokafka.
     Aiokafka(&'static str),
-    /// kafkajs, whose only assignor takes turns.
+    /// kafkajs, whose only assignor is round-robin.
     Kafkajs,
 }
 
@@ -69,17 +69,17 @@ impl Client {
         }
     }
 
-    /// Whether it is a tool that prints records only and commits when it likes.
+    /// Whether it is a command-line tool, which prints only records and uses auto-commit.
     pub fn is_tool(self) -> bool {
         matches!(self, Self::Kcat | Self::JavaConsole)
     }
 
-    /// Whether it loses no record however it ends. kcat commits what it holds and has not printed.
-    pub fn may_end(self) -> bool {
+    /// Whether stopping it cannot lose records. kcat commits records before it prints them.
+    pub fn is_safe_to_stop(self) -> bool {
         self != Self::Kcat
     }
 
-    /// `instance` is the number of a static member, which nobody else has at the time.
+    /// `instance` numbers a static member, and is unique among the running members.
     fn command(
         self,
         broker: SocketAddr,
@@ -91,7 +91,7 @@ impl Client {
         let clients = cache_dir().join("clients");
         let python = |library: &str, strategy: &str| {
             let path = clients.join("venv").join("bin").join("python");
-            need(&path, "run scripts/setup-clients.sh python")?;
+            require_file(&path, "run scripts/setup-clients.sh python")?;
             let mut command = Command::new(path);
             command.arg(repository().join("tests/clients/python/groups.py"));
             command.args([library, &broker, topic, group, strategy]);
@@ -100,33 +100,33 @@ impl Client {
         match self {
             Self::Rdkafka(strategy) => {
                 let args = [&*broker, topic, group, strategy];
-                Ok(with(rdkafka_member()?, args))
+                Ok(with_args(rdkafka_member()?, args))
             }
             Self::FranzGo(strategy) => {
                 let args = [&*broker, topic, group, strategy];
-                Ok(with(franz_go_member()?, args))
+                Ok(with_args(franz_go_member()?, args))
             }
             Self::FranzGoStatic(strategy) => {
                 let args = [&*broker, topic, group, strategy, &*instance];
-                Ok(with(franz_go_member()?, args))
+                Ok(with_args(franz_go_member()?, args))
             }
             Self::Java(strategy) => {
                 let args = [&*broker, topic, group, strategy];
-                Ok(with(java_member()?, args))
+                Ok(with_args(java_member()?, args))
             }
             Self::JavaStatic(strategy) => {
                 let args = [&*broker, topic, group, strategy, &*instance];
-                Ok(with(java_member()?, args))
+                Ok(with_args(java_member()?, args))
             }
             Self::KafkaPython(strategy) => python("kafka-python", strategy),
             Self::Aiokafka(strategy) => python("aiokafka", strategy),
             Self::Kafkajs => {
                 let dir = clients.join("node");
-                need(&dir.join("installed"), "run scripts/setup-clients.sh node")?;
+                require_file(&dir.join("installed"), "run scripts/setup-clients.sh node")?;
                 let mut command = Command::new("node");
                 command.env("NODE_PATH", dir.join("node_modules"));
                 command.arg(repository().join("tests/clients/node/groups.js"));
-                Ok(with(command, [&broker, topic, group]))
+                Ok(with_args(command, [&broker, topic, group]))
             }
             Self::Kcat => Ok(kcat(&broker, topic, group)),
             Self::JavaConsole => java_console(&broker, topic, group),
@@ -134,26 +134,26 @@ impl Client {
     }
 }
 
-/// The program of ours that is a member through Apache Kafka's consumer.
+/// The test program that joins a group with Apache Kafka's consumer.
 ///
 /// # Errors
 /// If it is not compiled.
 pub fn java_member() -> anyhow::Result<Command> {
     let classes = cache_dir().join("clients").join("java");
     let advice = "run scripts/setup-clients.sh java";
-    need(&classes.join("Member.class"), advice)?;
+    require_file(&classes.join("Member.class"), advice)?;
     java_from(&classes, "Member")
 }
 
-/// The program of ours that is a member through librdkafka.
+/// The test program that joins a group with librdkafka.
 ///
 /// # Errors
 /// If it is not compiled.
 pub fn rdkafka_member() -> anyhow::Result<Command> {
-    Ok(with(Command::new(rdkafka_program()?), ["group"]))
+    Ok(with_args(Command::new(rdkafka_program()?), ["group"]))
 }
 
-/// The program of ours that is a member through franz-go.
+/// The test program that joins a group with franz-go.
 ///
 /// # Errors
 /// If it is not compiled.
@@ -162,14 +162,14 @@ pub fn franz_go_member() -> anyhow::Result<Command> {
         .join("clients")
         .join("bin")
         .join("flights-franz-go");
-    need(&path, "run scripts/setup-clients.sh go")?;
-    Ok(with(Command::new(path), ["group"]))
+    require_file(&path, "run scripts/setup-clients.sh go")?;
+    Ok(with_args(Command::new(path), ["group"]))
 }
 
 fn kcat(broker: &str, topic: &str, group: &str) -> Command {
-    let mut command = with(Command::new("kcat"), ["-b", broker, "-E", "-q", "-u"]);
+    let mut command = with_args(Command::new("kcat"), ["-b", broker, "-E", "-q", "-u"]);
     command.args(["-G", group, "-f", "%p\t%o\t%k\t%s\n"]);
-    for property in LIBRDKAFKA_PATIENCE {
+    for property in LIBRDKAFKA_BACKOFF {
         command.args(["-X", property]);
     }
     let interval = format!("auto.commit.interval.ms={AUTO_COMMIT_MS}");
@@ -185,7 +185,7 @@ fn kcat(broker: &str, topic: &str, group: &str) -> Command {
     ] {
         command.args(["-X", property]);
     }
-    with(command, [topic])
+    with_args(command, [topic])
 }
 
 fn java_console(broker: &str, topic: &str, group: &str) -> anyhow::Result<Command> {
@@ -211,18 +211,18 @@ fn java_console(broker: &str, topic: &str, group: &str) -> anyhow::Result<Comman
 #[derive(Debug)]
 pub struct Member {
     client: Client,
-    /// Its number, where it is a static member.
+    /// Its instance number, if it is a static member.
     pub instance: usize,
-    running: Running,
-    /// Closed, it tells a program of ours to leave.
+    running: ChildProcess,
+    /// Closing it makes a test program leave the group.
     stdin: Option<ChildStdin>,
     output: PathBuf,
     floor: Vec<i64>,
 }
 
-/// A member that is gone, and what it printed.
+/// A member that has exited, with its output.
 #[derive(Debug)]
-pub struct Gone {
+pub struct ExitedMember {
     /// Its client.
     pub client: Client,
     /// Committed offsets before it began, -1 where there was none.
@@ -232,10 +232,10 @@ pub struct Gone {
 }
 
 impl Member {
-    /// Starts a member, the `number`th; `floor` is what is committed now.
+    /// Starts member `number`. `floor` holds the currently committed offsets.
     ///
     /// # Errors
-    /// If what the client needs is not installed.
+    /// If the client is not installed.
     pub fn start(
         client: Client,
         (number, instance): (usize, usize),
@@ -246,7 +246,12 @@ impl Member {
         let name = format!("member-{number}-{}", client.name());
         let output = dir.join(format!("{name}.out"));
         let command = client.command(broker, (topic, group), instance)?;
-        let mut running = Running::start(&name, command, Streams::Led(output.clone()), dir)?;
+        let mut running = ChildProcess::start(
+            &name,
+            command,
+            Streams::StdinPipedStdoutToFile(output.clone()),
+            dir,
+        )?;
         let stdin = Some(running.take_stdin()?);
         Ok(Self {
             client,
@@ -259,13 +264,13 @@ impl Member {
     }
 
     /// Whether it has printed a record or an assignment.
-    pub fn has_spoken(&self) -> anyhow::Result<bool> {
+    pub fn has_output(&self) -> anyhow::Result<bool> {
         Ok(self.output.metadata()?.len() > 0)
     }
 
     /// Fails if it has ended by itself.
     pub fn check(&mut self) -> anyhow::Result<()> {
-        let ended = self.running.ended()?;
+        let ended = self.running.try_wait()?;
         ensure!(
             ended.is_none(),
             "{} ended by itself: {ended:?}\n{}",
@@ -276,19 +281,19 @@ impl Member {
     }
 
     /// Ends it with SIGKILL.
-    pub fn kill(mut self) -> anyhow::Result<Gone> {
+    pub fn kill(mut self) -> anyhow::Result<ExitedMember> {
         self.running.kill()?;
-        self.gone()
+        self.into_exited()
     }
 
-    /// Asks it to leave the group and waits for its end.
+    /// Makes it leave the group, and waits for it to exit.
     ///
     /// # Errors
-    /// If it does not end in time and in order.
-    pub fn leave(mut self, deadline: Deadline) -> anyhow::Result<Gone> {
+    /// If it does not exit cleanly before the deadline.
+    pub fn leave(mut self, deadline: Deadline) -> anyhow::Result<ExitedMember> {
         if self.client.is_tool() {
             self.running.terminate()?;
-            let status = self.running.end(deadline)?;
+            let status = self.running.wait(deadline)?;
             ensure!(
                 status.success() || status.code() == Some(ENDED_BY_TERM),
                 "{} ended with {status}\n{}",
@@ -297,14 +302,14 @@ impl Member {
             );
         } else {
             self.stdin = None;
-            self.running.finish(deadline)?;
+            self.running.wait_for_success(deadline)?;
         }
-        self.gone()
+        self.into_exited()
     }
 
-    fn gone(self) -> anyhow::Result<Gone> {
+    fn into_exited(self) -> anyhow::Result<ExitedMember> {
         let output = std::fs::read(&self.output);
-        Ok(Gone {
+        Ok(ExitedMember {
             client: self.client,
             floor: self.floor,
             output: output.with_context(|| self.output.display().to_string())?,

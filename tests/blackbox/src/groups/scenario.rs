@@ -1,8 +1,8 @@
-//! One group, one topic, one broker, and a seeded plan of what befalls them.
+//! One group, one topic, one broker, and a seeded plan of kills and membership changes.
 //!
-//! The supervisor writes the topic while the group reads it, at most [`WINDOW`] records ahead of
-//! what is committed, and plans every event by what is committed: so every kill finds records on
-//! their way. It samples committed offsets all the time: they must never move back.
+//! The supervisor produces while the group consumes, at most [`WINDOW`] records ahead of the
+//! committed offsets. It schedules events by those offsets, so every kill happens with records in
+//! flight. It samples the committed offsets continuously, and they must never move backwards.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,29 +10,29 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 
-use super::member::{CONSUMER_TIMING, Client, Gone, Member};
+use super::member::{CONSUMER_TIMING, Client, ExitedMember, Member};
 use super::verdict::{self, Report};
 use crate::flights::broker::{Broker, Kind};
+use crate::flights::deadline::{Deadline, POLL_INTERVAL, pause};
 use crate::flights::input::{Flights, PARTITIONS};
 use crate::flights::supervisor::Supervisor;
-use crate::flights::wall::{Deadline, LOOK_EVERY, pause};
 use crate::process::cache_dir;
 use crate::raw::batch::{BatchSpec, Record};
 use crate::raw::{RawClient, group, ops};
 
-/// Records that the plan is laid over; more are written while a member is slow to start.
+/// The number of records that the plan spans. More are written while a member is slow to start.
 pub const RECORDS: usize = 40_000;
 /// Records that may be written and not committed.
 pub const WINDOW: usize = 4_000;
-/// Records written to each partition at once.
+/// Records per batch.
 const CHUNK: usize = 100;
 const LIMIT: Duration = Duration::from_mins(10);
-/// After so long without a commit, a record more is written to each partition: a client whose last
-/// commit was refused commits again only with its next record. kcat commits every 5 s.
+/// After this long without a commit, one more record is written to each partition, because a client
+/// whose commit was rejected commits again only after its next record. kcat commits every 5 s.
 const STALLED: Duration = Duration::from_secs(10);
-/// While a member starts, a few records come this often: it must find some to read.
+/// While a member starts, records are written at this interval so that it has some to read.
 const TRICKLE: Duration = Duration::from_millis(20);
-/// A kill comes up to this long after what triggers it.
+/// Maximum delay between a kill's trigger and the kill.
 const KILL_DELAY_US_MAX: u64 = 8_000;
 const GROUP: &str = "readers";
 const TOPIC: &str = "flights";
@@ -46,11 +46,11 @@ pub struct Scenario {
     pub kills: usize,
     /// Decides the moments.
     pub seed: u64,
-    /// Each further client replaces the oldest member, instead of the usual comings and goings.
+    /// Each additional client replaces the oldest member, instead of following `CHURN`.
     pub is_rolling: bool,
 }
 
-/// What happens at a point of the plan.
+/// An event of the plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
     KillBroker,
@@ -92,7 +92,7 @@ fn plan(kills: usize, changes: &[Event], rng: &mut fastrand::Rng) -> Vec<(usize,
 pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report> {
     let flights = Flights::load(&cache_dir())?;
     let values: Vec<&[u8]> = flights.values().collect();
-    // The records of a batch here are of 2023.
+    // The batches have timestamps from 2023, so retention is disabled.
     let settings = [
         ("group.initial.rebalance.delay.ms", "100"),
         ("log.retention.ms", "-1"),
@@ -108,7 +108,7 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
         rng: fastrand::Rng::with_seed(scenario.seed),
         members: Vec::new(),
         started: 0,
-        gone: Vec::new(),
+        exited: Vec::new(),
         deadline: Deadline::after(LIMIT),
         dir,
     };
@@ -129,7 +129,7 @@ struct Run<'a> {
     rng: fastrand::Rng,
     members: Vec<Member>,
     started: usize,
-    gone: Vec<Gone>,
+    exited: Vec<ExitedMember>,
     deadline: Deadline,
     dir: &'a Path,
 }
@@ -170,7 +170,7 @@ impl Run<'_> {
             let done: i64 = self.committed.iter().map(|offset| (*offset).max(0)).sum();
             let (done, written) = (usize::try_from(done)?, self.written * PARTITIONS);
             let starting = match self.members.last() {
-                Some(member) => !member.has_spoken()?,
+                Some(member) => !member.has_output()?,
                 None => false,
             };
             if starting {
@@ -180,7 +180,7 @@ impl Run<'_> {
                 }
             } else if events.peek().is_some_and(|(at, _)| *at <= done) {
                 let event = events.next().map(|(_, event)| event);
-                self.happen(event.context("an event that was there")?)?;
+                self.apply(event.context("an event that was there")?)?;
             } else if written < RECORDS && written - done < WINDOW {
                 self.write(CHUNK)?;
             } else if done == written && events.peek().is_some() {
@@ -191,7 +191,7 @@ impl Run<'_> {
                 moved.1 = Deadline::after(STALLED);
                 self.write(1)?;
             } else {
-                pause(LOOK_EVERY);
+                pause(POLL_INTERVAL);
             }
             for member in &mut self.members {
                 member.check()?;
@@ -204,11 +204,15 @@ impl Run<'_> {
         }
     }
 
-    fn happen(&mut self, event: Event) -> anyhow::Result<()> {
+    fn apply(&mut self, event: Event) -> anyhow::Result<()> {
         let member = self.rng.usize(0..self.members.len().max(1));
-        let may_end = self.scenario.clients.iter().all(|client| client.may_end());
+        let is_safe_to_stop = self
+            .scenario
+            .clients
+            .iter()
+            .all(|client| client.is_safe_to_stop());
         match event {
-            Event::KillMember | Event::Leave if !may_end => Ok(()),
+            Event::KillMember | Event::Leave if !is_safe_to_stop => Ok(()),
             Event::KillBroker => {
                 pause(Duration::from_micros(self.rng.u64(0..=KILL_DELAY_US_MAX)));
                 self.supervisor.client = None;
@@ -217,14 +221,14 @@ impl Run<'_> {
             }
             Event::Join => self.join(),
             Event::KillMember => {
-                let gone = self.members.remove(member).kill()?;
-                self.gone.push(gone);
+                let exited = self.members.remove(member).kill()?;
+                self.exited.push(exited);
                 Ok(())
             }
             Event::Leave | Event::OldestLeaves => {
                 let member = if event == Event::Leave { member } else { 0 };
-                let gone = self.members.remove(member).leave(self.deadline)?;
-                self.gone.push(gone);
+                let exited = self.members.remove(member).leave(self.deadline)?;
+                self.exited.push(exited);
                 Ok(())
             }
         }
@@ -235,7 +239,7 @@ impl Run<'_> {
         let client = clients[self.started % clients.len()];
         let target = (self.broker.address(), TOPIC, GROUP);
         let floor = self.committed.clone();
-        // Of a static member that was killed, the next one takes the place.
+        // A new member reuses the instance ID of a killed static member.
         let taken = |instance| self.members.iter().any(|m| m.instance == instance);
         let instance = (0..=self.members.len()).find(|instance| !taken(*instance));
         let instance = instance.context("every place is taken")?;
@@ -246,15 +250,15 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Takes the committed offsets.
+    /// Fetches and checks the committed offsets.
     fn sample(&mut self) -> anyhow::Result<()> {
         let (address, deadline) = (self.broker.address(), self.deadline);
         let supervisor = &mut self.supervisor;
         let offsets = supervisor.committed(address, GROUP, TOPIC, PARTITIONS, deadline)?;
-        self.moved_to(offsets)
+        self.update_committed(offsets)
     }
 
-    fn moved_to(&mut self, offsets: Vec<i64>) -> anyhow::Result<()> {
+    fn update_committed(&mut self, offsets: Vec<i64>) -> anyhow::Result<()> {
         for (partition, (now, last)) in offsets.iter().zip(&self.committed).enumerate() {
             ensure!(
                 now >= last,
@@ -270,7 +274,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Writes `count` records to every partition. The broker lives: only this thread kills it.
+    /// Writes `count` records to every partition. The broker is up, since only this thread kills
+    /// it.
     fn write(&mut self, count: usize) -> anyhow::Result<()> {
         let client = self.supervisor.client.as_mut().context("a connection")?;
         let (values, written) = (self.values, self.written);
@@ -286,9 +291,12 @@ impl Run<'_> {
                     ..BatchSpec::default()
                 };
                 let partition = i32::try_from(partition)?;
-                let answer = ops::produce(client, TOPIC, partition, spec.build()).await?;
-                ops::check(answer.error_code, "Produce")?;
-                ensure!(answer.base_offset == i64::try_from(written)?, "{answer:?}");
+                let response = ops::produce(client, TOPIC, partition, spec.build()).await?;
+                ops::check(response.error_code, "Produce")?;
+                ensure!(
+                    response.base_offset == i64::try_from(written)?,
+                    "{response:?}"
+                );
             }
             anyhow::Ok(())
         })?;
@@ -298,7 +306,7 @@ impl Run<'_> {
 
     fn finish(mut self) -> anyhow::Result<Report> {
         while let Some(member) = self.members.pop() {
-            self.gone.push(member.leave(self.deadline)?);
+            self.exited.push(member.leave(self.deadline)?);
         }
         self.sample()?;
         let end = i64::try_from(self.written)?;
@@ -308,7 +316,7 @@ impl Run<'_> {
             self.committed
         );
         let (values, written) = (self.values, self.written);
-        let report = verdict::judge(&self.gone, PARTITIONS, end, |partition, offset| {
+        let report = verdict::verify(&self.exited, PARTITIONS, end, |partition, offset| {
             let row = usize::try_from(offset).ok().filter(|row| *row < written)?;
             values.get(row * PARTITIONS + partition).copied()
         })?;

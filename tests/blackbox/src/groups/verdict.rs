@@ -1,33 +1,32 @@
-//! What at-least-once allows, computed from what members printed and what was committed.
+//! Checks at-least-once delivery against the members' output and the committed offsets.
 //!
-//! A *run* is what a member read of a partition since it was given it: consecutive offsets.
+//! A *run* is the consecutive offsets that a member read from a partition after its assignment.
 //!
 //! - No record is skipped: the runs of a partition cover it from 0 to its end.
-//! - A run begins at an offset that some member committed or was about to, or at 0.
-//! - A run begins at or above the highest offset that was known to be committed before the
-//!   partition was given: so a record is read twice only if it lay at or above the last committed
-//!   offset of the previous owner.
-//! - Nobody commits what it has not read.
+//! - A run starts at 0, or at an offset that some member committed or tried to commit.
+//! - A run starts at or above the highest offset known to be committed before the assignment. A
+//!   record is therefore redelivered only if it is at or above the previous owner's last commit.
+//! - No member commits an offset that it has not read.
 //!
-//! Tools say nothing of assignments and commits: of them only the committed offsets from before
-//! their start are known, and a run ends where offsets are not consecutive.
+//! Command-line tools print neither assignments nor commits. For them, only the offsets committed
+//! before their start are known, and a run ends where the offsets are not consecutive.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::member::Gone;
+use super::member::ExitedMember;
 
-/// One line of a member.
+/// One line of a member's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event<'a> {
-    /// Partitions were given at this time, in milliseconds since the epoch.
+    /// Partitions were assigned at this time, in milliseconds since the epoch.
     Assigned(i64, &'a str),
     /// Partition, offset, value.
     Record(usize, i64, &'a [u8]),
     /// Partition and offset about to be committed.
     Commit(usize, i64),
-    /// Time, partition and offset of a commit that was answered.
+    /// Time, partition and offset of an acknowledged commit.
     Committed(i64, usize, i64),
 }
 
@@ -37,38 +36,38 @@ struct Run {
     partition: usize,
     start: i64,
     end: i64,
-    /// Before this time others may have committed; `None` for a tool.
-    given_ms: Option<i64>,
+    /// When the partition was assigned; `None` for a tool.
+    assigned_ms: Option<i64>,
     member: usize,
 }
 
-/// What a good verdict says.
+/// The result of a successful check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// Records printed by all members.
     pub delivered: u64,
-    /// Of them, records that had been printed before; each lay above the last commit.
-    pub twice: u64,
+    /// Redelivered records, each at or above the last committed offset.
+    pub duplicates: u64,
     /// Times a member began to read a partition.
     pub runs: usize,
-    /// Commits that were answered.
+    /// Acknowledged commits.
     pub commits: usize,
 }
 
-/// Judges the members of a group that read a topic to its `end`, the same in each partition.
-/// `value` is what was written to a partition at an offset.
+/// Checks the members of a group that read every partition of a topic to `end`. `value` returns the
+/// value that was written to a partition at an offset.
 ///
 /// # Errors
-/// Says which rule is broken, where, and by which member.
-pub fn judge<'a>(
-    members: &[Gone],
+/// Names the violated rule, the partition and the member.
+pub fn verify<'a>(
+    members: &[ExitedMember],
     partitions: usize,
     end: i64,
     value: impl Fn(usize, i64) -> Option<&'a [u8]>,
 ) -> anyhow::Result<Report> {
-    let (mut runs, mut attempts, mut answered) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let (mut runs, mut attempts, mut acked) = (Vec::new(), BTreeSet::new(), Vec::new());
     for (number, member) in members.iter().enumerate() {
-        let events = events(member).with_context(|| who(members, number))?;
+        let events = events(member).with_context(|| member_label(members, number))?;
         for event in &events {
             match event {
                 Event::Record(partition, offset, bytes) => {
@@ -76,70 +75,70 @@ pub fn judge<'a>(
                     ensure!(
                         right,
                         "{}: partition {partition}, offset {offset}: not what was written",
-                        who(members, number)
+                        member_label(members, number)
                     );
                 }
                 Event::Commit(partition, offset) => {
                     attempts.insert((*partition, *offset));
                 }
                 Event::Committed(at, partition, offset) => {
-                    answered.push((*at, *partition, *offset));
+                    acked.push((*at, *partition, *offset));
                 }
                 Event::Assigned(..) => {}
             }
         }
         let own = runs_of(&events, number, member.client.is_tool());
-        runs.extend(own.with_context(|| who(members, number))?);
+        runs.extend(own.with_context(|| member_label(members, number))?);
     }
-    let knows_all = members.iter().all(|member| !member.client.is_tool());
+    let all_commits_known = members.iter().all(|member| !member.client.is_tool());
     for run in &runs {
-        let floor = floor(run, members, &answered);
+        let floor = floor(run, members, &acked);
         let Run {
             partition, start, ..
         } = run;
         ensure!(
             *start >= floor,
             "{}: partition {partition}: began at {start}, but {floor} was committed before",
-            who(members, run.member)
+            member_label(members, run.member)
         );
         ensure!(
-            !knows_all || *start == 0 || attempts.contains(&(*partition, *start)),
+            !all_commits_known || *start == 0 || attempts.contains(&(*partition, *start)),
             "{}: partition {partition}: began at {start}, which nobody committed",
-            who(members, run.member)
+            member_label(members, run.member)
         );
     }
     for partition in 0..partitions {
-        covers(&runs, partition, end)?;
+        ensure_covered(&runs, partition, end)?;
     }
     let delivered: i64 = runs.iter().map(|run| run.end - run.start).sum();
     let distinct = end * i64::try_from(partitions)?;
     Ok(Report {
         delivered: delivered.unsigned_abs(),
-        twice: (delivered - distinct).unsigned_abs(),
+        duplicates: (delivered - distinct).unsigned_abs(),
         runs: runs.len(),
-        commits: answered.len(),
+        commits: acked.len(),
     })
 }
 
-fn who(members: &[Gone], number: usize) -> String {
+fn member_label(members: &[ExitedMember], number: usize) -> String {
     let name = members.get(number).map_or("?", |m| m.client.name());
     format!("member {number} ({name})")
 }
 
-/// Highest offset that was surely committed before the run's partition was given.
-fn floor(run: &Run, members: &[Gone], answered: &[(i64, usize, i64)]) -> i64 {
+/// The highest offset known to be committed before the run's partition was assigned.
+fn floor(run: &Run, members: &[ExitedMember], acked: &[(i64, usize, i64)]) -> i64 {
     let before = members
         .get(run.member)
         .and_then(|member| member.floor.get(run.partition))
         .copied()
         .unwrap_or(-1);
-    let known = answered.iter().filter(|(at, partition, _)| {
-        *partition == run.partition && run.given_ms.is_some_and(|given| *at < given)
+    let known = acked.iter().filter(|(at, partition, _)| {
+        *partition == run.partition && run.assigned_ms.is_some_and(|assigned| *at < assigned)
     });
     known.map(|(_, _, offset)| *offset).fold(before, i64::max)
 }
 
-fn covers(runs: &[Run], partition: usize, end: i64) -> anyhow::Result<()> {
+fn ensure_covered(runs: &[Run], partition: usize, end: i64) -> anyhow::Result<()> {
     let mut own: Vec<&Run> = runs.iter().filter(|r| r.partition == partition).collect();
     own.sort_by_key(|run| run.start);
     let mut reached = 0;
@@ -160,21 +159,21 @@ fn covers(runs: &[Run], partition: usize, end: i64) -> anyhow::Result<()> {
 
 fn runs_of(events: &[Event<'_>], member: usize, is_tool: bool) -> anyhow::Result<Vec<Run>> {
     let mut runs: Vec<Run> = Vec::new();
-    // Per partition: when it was given, and the run under way.
-    let mut given: Vec<(usize, i64)> = Vec::new();
+    // Per partition: the assignment time, and the index of the current run.
+    let mut assigned: Vec<(usize, i64)> = Vec::new();
     let mut open: Vec<(usize, usize)> = Vec::new();
     for event in events {
         match *event {
             Event::Assigned(at, partitions) => {
                 for partition in numbers(partitions)? {
-                    given.retain(|(p, _)| *p != partition);
-                    given.push((partition, at));
+                    assigned.retain(|(p, _)| *p != partition);
+                    assigned.push((partition, at));
                     open.retain(|(p, _)| *p != partition);
                 }
             }
             Event::Record(partition, offset, _) => {
-                let under_way = open.iter().find(|(p, _)| *p == partition).map(|(_, i)| *i);
-                if let Some(run) = under_way.and_then(|index| runs.get_mut(index)) {
+                let current = open.iter().find(|(p, _)| *p == partition).map(|(_, i)| *i);
+                if let Some(run) = current.and_then(|index| runs.get_mut(index)) {
                     if run.end == offset {
                         run.end += 1;
                         continue;
@@ -185,7 +184,7 @@ fn runs_of(events: &[Event<'_>], member: usize, is_tool: bool) -> anyhow::Result
                         run.end - 1
                     );
                 }
-                let time = given.iter().find(|(p, _)| *p == partition);
+                let time = assigned.iter().find(|(p, _)| *p == partition);
                 ensure!(
                     is_tool || time.is_some(),
                     "partition {partition} was never given"
@@ -196,7 +195,7 @@ fn runs_of(events: &[Event<'_>], member: usize, is_tool: bool) -> anyhow::Result
                     partition,
                     start: offset,
                     end: offset + 1,
-                    given_ms: time.map(|(_, at)| *at),
+                    assigned_ms: time.map(|(_, at)| *at),
                     member,
                 });
             }
@@ -219,8 +218,8 @@ fn numbers(text: &str) -> anyhow::Result<Vec<usize>> {
         .collect()
 }
 
-/// Every whole line: of the member that was killed the last one may be a half.
-fn events(member: &Gone) -> anyhow::Result<Vec<Event<'_>>> {
+/// Parses every complete line. A killed member's last line may be truncated.
+fn events(member: &ExitedMember) -> anyhow::Result<Vec<Event<'_>>> {
     let whole = member.output.iter().rposition(|byte| *byte == b'\n');
     let bytes = member.output.get(..whole.unwrap_or(0)).unwrap_or_default();
     let lines = bytes.split(|byte| *byte == b'\n');
@@ -277,8 +276,8 @@ mod tests {
     use super::super::member::Client;
     use super::*;
 
-    fn gone(output: &str) -> Gone {
-        Gone {
+    fn exited(output: &str) -> ExitedMember {
+        ExitedMember {
             client: Client::Rdkafka("range"),
             floor: vec![-1],
             output: output.replace(' ', "\t").into_bytes(),
@@ -286,8 +285,8 @@ mod tests {
     }
 
     fn verdict(outputs: &[&str]) -> Result<Report, String> {
-        let members: Vec<Gone> = outputs.iter().map(|output| gone(output)).collect();
-        judge(&members, 1, 3, |_, offset| {
+        let members: Vec<ExitedMember> = outputs.iter().map(|output| exited(output)).collect();
+        verify(&members, 1, 3, |_, offset| {
             [&b"a"[..], b"b", b"c"]
                 .get(usize::try_from(offset).unwrap())
                 .copied()
@@ -298,12 +297,12 @@ mod tests {
     const FIRST: &str = "assigned 10 0\nrecord 0 0 a\ncommit 0 1\ncommitted 20 0 1\nrecord 0 1 b\n";
 
     #[test]
-    fn a_record_above_the_last_commit_may_come_twice() {
+    fn record_after_the_last_commit_may_be_redelivered() {
         let second = "assigned 30 0\nrecord 0 1 b\nrecord 0 2 c\ncommit 0 3\n";
         let report = verdict(&[FIRST, second]).unwrap();
         let expected = Report {
             delivered: 4,
-            twice: 1,
+            duplicates: 1,
             runs: 2,
             commits: 1,
         };
@@ -311,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn every_rule_can_be_broken() {
+    fn violation_of_each_rule_is_detected() {
         let broken = |second: &str| verdict(&[FIRST, second]).unwrap_err();
         let lost = broken("assigned 30 0\nrecord 0 0 a\nrecord 0 1 b\nrecord 0 2 c\n");
         assert!(lost.contains("but 1 was committed before"), "{lost}");
@@ -338,8 +337,8 @@ mod tests {
     }
 
     #[test]
-    fn a_tool_is_held_to_what_was_committed_before_its_start() {
-        let tool = |floor: i64, output: &str| Gone {
+    fn tool_must_resume_from_offsets_committed_before_its_start() {
+        let tool = |floor: i64, output: &str| ExitedMember {
             client: Client::JavaConsole,
             floor: vec![floor],
             output: output.replace(' ', "\t").into_bytes(),
@@ -351,9 +350,9 @@ mod tests {
         };
         let first = "Partition:0 Offset:0 null a\n";
         let second = "Partition:0 Offset:0 null a\nPartition:0 Offset:1 null b\nPart";
-        let report = judge(&[tool(-1, first), tool(0, second)], 1, 2, value).unwrap();
-        assert_eq!((report.delivered, report.twice), (3, 1));
-        let lost = judge(&[tool(-1, first), tool(1, second)], 1, 2, value).unwrap_err();
+        let report = verify(&[tool(-1, first), tool(0, second)], 1, 2, value).unwrap();
+        assert_eq!((report.delivered, report.duplicates), (3, 1));
+        let lost = verify(&[tool(-1, first), tool(1, second)], 1, 2, value).unwrap_err();
         assert!(lost.to_string().contains("1 was committed"), "{lost}");
     }
 }

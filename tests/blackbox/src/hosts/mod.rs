@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::cluster::Cluster;
 use crate::gatewayproc::GatewayOptions;
 use crate::process::{Process, repository};
-use crate::{skip, tell};
+use crate::{print_uncaptured, skip};
 
 /// Set for the copy of a test that runs among the hosts.
 const INSIDE: &str = "BLACKBOX_INSIDE_HOSTS";
@@ -66,7 +66,7 @@ impl Hosts {
             if let Some(result) = line.strip_prefix("test result: ") {
                 has_passed = result.starts_with("ok. 1 passed");
             } else if !["", ".", "running 1 test"].contains(&line.as_str()) {
-                tell(&format!("{name}: {line}"));
+                print_uncaptured(&format!("{name}: {line}"));
             }
         }
         let status = copy.child().wait()?;

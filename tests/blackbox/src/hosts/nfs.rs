@@ -35,7 +35,7 @@ impl Fault {
         }
         control(&format!("cut {id}"))?;
         let start = now();
-        cluster.mark_away(id);
+        cluster.mark_down(id);
         if self == Self::DeadHost {
             // It may not finish exiting until it reaches the server again.
             cluster.brokers[id].process().signal(Signal::KILL)?;

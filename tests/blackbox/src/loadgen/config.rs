@@ -1,4 +1,4 @@
-//! What a run is asked to do.
+//! The load generator's options.
 
 use std::fmt::Display;
 
@@ -139,7 +139,7 @@ pub struct Args {
     pub stall_seconds: f64,
 }
 
-/// Bounds on what one run may ask for.
+/// Upper bounds of the options.
 const CONNECTIONS_MAX: usize = 4_096;
 const IN_FLIGHT_MAX: usize = 1_024;
 const BATCH_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -149,7 +149,7 @@ const IDS_MAX: usize = 1_000_000;
 const RECORDS_MAX: usize = 100_000;
 
 impl Args {
-    /// Refuses what can't be run; the error names the option and what it allows.
+    /// Validates the options. The error names the option and its allowed values.
     pub fn check(&self) -> Result<()> {
         within("--connections", self.connections, 1, CONNECTIONS_MAX)?;
         within("--in-flight", self.in_flight, 1, IN_FLIGHT_MAX)?;
@@ -230,7 +230,7 @@ impl Args {
         Ok(())
     }
 
-    /// The topic configs, cut at their first `=`.
+    /// The topic configs, split at their first `=`.
     pub fn topic_config_pairs(&self) -> Result<Vec<(&str, &str)>> {
         let mut pairs = Vec::with_capacity(self.topic_configs.len());
         for config in &self.topic_configs {

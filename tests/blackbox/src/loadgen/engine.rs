@@ -17,17 +17,17 @@ use crate::wallclock;
 
 /// When a run ends.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Span {
-    /// Nothing new is due from here on.
+pub(super) struct Limits {
+    /// No new request is scheduled after this time.
     pub(super) end: Option<Instant>,
     /// Bytes to move before the run ends.
     pub(super) bytes: Option<u64>,
-    /// Longest time without any answer.
+    /// Longest time without any response.
     pub(super) stall: Duration,
 }
 
-impl Span {
-    /// Whether nothing new is due at `now`, `moved` bytes having been asked for.
+impl Limits {
+    /// Whether the time or byte limit is reached. `moved` is the number of bytes issued so far.
     pub(super) fn is_over(&self, now: Instant, moved: u64) -> bool {
         self.end.is_some_and(|end| now >= end) || self.bytes.is_some_and(|bytes| moved >= bytes)
     }
@@ -37,19 +37,19 @@ impl Span {
 pub(super) trait Peer {
     /// The connection.
     fn wire(&mut self) -> &mut Wire;
-    /// Queues every request that is due, and writes what the socket takes.
-    fn send(&mut self, now: Instant, span: &Span, tally: &mut Tally) -> Result<()>;
-    /// Judges one answer, of which `frame` is the place in the connection's inbox.
-    fn answer(
+    /// Queues every request that is due, and writes as much as the socket accepts.
+    fn send(&mut self, now: Instant, limits: &Limits, tally: &mut Tally) -> Result<()>;
+    /// Handles one response. `frame` is its range in the connection's inbox.
+    fn on_response(
         &mut self,
         frame: std::ops::Range<usize>,
         now: Instant,
         tally: &mut Tally,
     ) -> Result<()>;
-    /// When the next request is due, if that and not an answer is what the peer waits for.
+    /// When the next request is due, or `None` if the peer is only waiting for responses.
     fn due(&self) -> Option<Instant>;
-    /// Whether the peer neither waits for an answer nor will send again.
-    fn is_done(&self, now: Instant, span: &Span, tally: &Tally) -> bool;
+    /// Whether the peer has no request in flight and will send no more.
+    fn is_done(&self, now: Instant, limits: &Limits, tally: &Tally) -> bool;
 }
 
 const EVENTS_MAX: usize = 256;
@@ -57,33 +57,33 @@ const EVENTS_MAX: usize = 256;
 const TIMER: u64 = u64::MAX;
 
 /// Runs all peers to their end.
-pub(super) fn drive<P: Peer>(peers: &mut [P], span: &Span, tally: &mut Tally) -> Result<()> {
+pub(super) fn drive<P: Peer>(peers: &mut [P], limits: &Limits, tally: &mut Tally) -> Result<()> {
     let poller = Poller::new()?;
     for (index, peer) in (0..).zip(&mut *peers) {
         poller.watch(peer.wire(), index, false)?;
     }
     let mut writable = vec![false; peers.len()];
     let mut ready: Vec<Event> = Vec::with_capacity(EVENTS_MAX);
-    let mut last_answer = wallclock::now();
+    let mut last_response = wallclock::now();
     loop {
         let now = wallclock::now();
         let mut due: Option<Instant> = None;
         let mut open = false;
         for (index, peer) in peers.iter_mut().enumerate() {
-            peer.send(now, span, tally)?;
+            peer.send(now, limits, tally)?;
             let backlog = peer.wire().has_backlog();
             if backlog != writable[index] {
                 poller.rewatch(peer.wire(), index as u64, backlog)?;
                 writable[index] = backlog;
             }
             due = due.into_iter().chain(peer.due()).min();
-            open |= !peer.is_done(now, span, tally);
+            open |= !peer.is_done(now, limits, tally);
         }
         if !open {
             return Ok(());
         }
-        if now.duration_since(last_answer) > span.stall {
-            bail!("no answer for {:?}", span.stall);
+        if now.duration_since(last_response) > limits.stall {
+            bail!("no answer for {:?}", limits.stall);
         }
         poller.wait(&mut ready, due, now)?;
         for event in ready.drain(..) {
@@ -94,23 +94,23 @@ pub(super) fn drive<P: Peer>(peers: &mut [P], span: &Span, tally: &mut Tally) ->
                 continue;
             };
             if receive(peer, tally).with_context(|| format!("connection {index}"))? {
-                last_answer = wallclock::now();
+                last_response = wallclock::now();
             }
         }
     }
 }
 
-/// Reads what is there, at most once per readiness; true when an answer was among it.
+/// Reads once from a ready socket. Returns whether a complete response arrived.
 fn receive<P: Peer>(peer: &mut P, tally: &mut Tally) -> Result<bool> {
-    let mut answered = false;
+    let mut has_response = false;
     if peer.wire().fill()? {
         let now = wallclock::now();
         while let Some(frame) = peer.wire().next_frame()? {
-            peer.answer(frame, now, tally)?;
-            answered = true;
+            peer.on_response(frame, now, tally)?;
+            has_response = true;
         }
     }
-    Ok(answered)
+    Ok(has_response)
 }
 
 #[derive(Debug)]
@@ -151,14 +151,14 @@ impl Poller {
 
     /// Waits for a socket, for `due`, or for 100 ms.
     fn wait(&self, ready: &mut Vec<Event>, due: Option<Instant>, now: Instant) -> Result<()> {
-        // Also with nothing due: setting the timer clears an expiry that was not read.
+        // Set the timer even if nothing is due, because that clears an unread expiration.
         let wait = due.map_or(Duration::ZERO, |due| due.saturating_duration_since(now));
-        let mut patience = Timespec {
+        let mut timeout = Timespec {
             tv_sec: 0,
             tv_nsec: 100_000_000,
         };
         if due.is_some() && wait.is_zero() {
-            patience.tv_nsec = 0;
+            timeout.tv_nsec = 0;
         }
         let value = Timespec {
             tv_sec: i64::try_from(wait.as_secs())?,
@@ -173,7 +173,7 @@ impl Poller {
         };
         timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &timer)?;
         ready.clear();
-        match epoll::wait(&self.epoll, spare_capacity(ready), Some(&patience)) {
+        match epoll::wait(&self.epoll, spare_capacity(ready), Some(&timeout)) {
             Ok(_) => Ok(()),
             Err(e) if e == rustix::io::Errno::INTR => Ok(()),
             Err(e) => Err(e).context("epoll"),

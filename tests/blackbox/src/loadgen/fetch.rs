@@ -7,10 +7,10 @@ use anyhow::{Context, Result, bail};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{BrokerId, FetchRequest};
 
-use super::answer::{self, Walked};
 use super::config::Args;
-use super::engine::{Peer, Span};
+use super::engine::{Limits, Peer};
 use super::report::Tally;
+use super::response::{self, Walked};
 use super::wire::Wire;
 use crate::raw::{encode_request, ops};
 
@@ -40,12 +40,12 @@ impl Position {
 pub(super) struct Fetcher {
     wire: Wire,
     request: FetchRequest,
-    /// In the order in which they are asked for.
+    /// In request order.
     positions: Vec<Position>,
     repeat: bool,
     verify: bool,
     correlation_id: i32,
-    /// When the unanswered Fetch was sent.
+    /// When the in-flight Fetch was sent.
     sent: Option<Instant>,
     over: bool,
 }
@@ -99,7 +99,8 @@ impl Fetcher {
             partition.fetch_offset = position.next;
             used += 1;
         }
-        // Partitions behind the used ones are read to their end; they come back with `repeat`.
+        // Entries past `used` are spare while their partitions are at the end. `repeat` reuses
+        // them.
         let spare = topic.partitions.split_off(used);
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = encode_request(&self.request, FETCH_VERSION, self.correlation_id)?;
@@ -123,7 +124,7 @@ impl Fetcher {
             let index = self.positions.iter().position(|p| p.partition == partition);
             let index =
                 index.with_context(|| format!("partition {partition} was not asked for"))?;
-            // The broker fills an answer in the order of the request: who was served goes last.
+            // The broker fills a response in request order, so a partition with data moves last.
             let mut position = self.positions.remove(index);
             position.next = walked.next_offset;
             self.positions.push(position);
@@ -137,9 +138,9 @@ impl Peer for Fetcher {
         &mut self.wire
     }
 
-    fn send(&mut self, now: Instant, span: &Span, tally: &mut Tally) -> Result<()> {
+    fn send(&mut self, now: Instant, limits: &Limits, tally: &mut Tally) -> Result<()> {
         if self.sent.is_none() && !self.over {
-            if span.is_over(now, tally.asked) || !self.encode()? {
+            if limits.is_over(now, tally.issued_bytes) || !self.encode()? {
                 self.over = true;
             } else {
                 self.sent = Some(now);
@@ -148,25 +149,25 @@ impl Peer for Fetcher {
         self.wire.flush(&[], &[])
     }
 
-    fn answer(&mut self, frame: Range<usize>, now: Instant, tally: &mut Tally) -> Result<()> {
+    fn on_response(&mut self, frame: Range<usize>, now: Instant, tally: &mut Tally) -> Result<()> {
         let since = self.sent.take().context("an answer to nothing")?;
         let frame = self.wire.frame(frame);
-        let answered = answer::correlation_id(frame)?;
-        if answered != self.correlation_id {
+        let received_id = response::correlation_id(frame)?;
+        if received_id != self.correlation_id {
             bail!(
-                "expected the answer to {}, got that to {answered}",
+                "expected the answer to {}, got that to {received_id}",
                 self.correlation_id
             );
         }
         let mut walked = Vec::with_capacity(self.positions.len());
         let (mut bytes, mut records) = (0, 0);
-        answer::each_fetched(frame, |partition, batches| {
+        response::each_fetched(frame, |partition, batches| {
             if batches.is_empty() {
                 return Ok(());
             }
             let position = self.positions.iter().find(|p| p.partition == partition);
             let position = position.with_context(|| format!("partition {partition} unasked"))?;
-            let run = answer::walk(batches, position.next, self.verify)?;
+            let run = response::walk(batches, position.next, self.verify)?;
             if run.batches == 0 {
                 bail!(
                     "partition {partition}: not one whole batch in {} bytes",
@@ -179,7 +180,7 @@ impl Peer for Fetcher {
             Ok(())
         })?;
         self.advance(&walked)?;
-        tally.asked += bytes;
+        tally.issued_bytes += bytes;
         tally.count(now, since, bytes, records);
         Ok(())
     }
@@ -188,7 +189,7 @@ impl Peer for Fetcher {
         None
     }
 
-    fn is_done(&self, _now: Instant, _span: &Span, _tally: &Tally) -> bool {
+    fn is_done(&self, _now: Instant, _limits: &Limits, _tally: &Tally) -> bool {
         self.over && self.sent.is_none()
     }
 }

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-use super::answer;
-use super::engine::{Peer, Span};
+use super::engine::{Limits, Peer};
 use super::report::Tally;
+use super::response;
 use super::template::{Stamp, Template};
 use super::wire::Wire;
 
@@ -25,16 +25,16 @@ pub(super) struct Schedule {
 pub(super) struct Producer {
     wire: Wire,
     template: Arc<Template>,
-    /// Producer id and epoch; `None` sends without.
+    /// Producer ID and epoch; `None` disables idempotence.
     identity: Option<(i64, i16)>,
     /// Next sequence of each partition.
     sequences: Vec<i32>,
     /// Partition of the next batch.
     cursor: usize,
     in_flight_max: usize,
-    /// Moment from which each unanswered request is counted, in order.
+    /// The latency start time of each in-flight request, oldest first.
     in_flight: VecDeque<Instant>,
-    /// Correlation id of the oldest unanswered request.
+    /// Correlation ID of the oldest in-flight request.
     oldest: i32,
     schedule: Option<Schedule>,
     stamps: Vec<Stamp>,
@@ -65,14 +65,15 @@ impl Producer {
         })
     }
 
-    /// The moment from which a request sent now is counted; `None` if none is due.
-    fn take_due(&mut self, now: Instant, span: &Span, asked: u64) -> Option<Instant> {
+    /// The latency start time for a request sent now; `None` if none is due.
+    fn take_due(&mut self, now: Instant, limits: &Limits, issued: u64) -> Option<Instant> {
         let Some(schedule) = &mut self.schedule else {
-            return (!span.is_over(now, asked)).then_some(now);
+            return (!limits.is_over(now, issued)).then_some(now);
         };
-        // What was due before the end is sent, late or not: leaving it out would hide a stall.
+        // A request that was due before the end is sent even if late: skipping it would hide a
+        // stall.
         let due = schedule.next;
-        if due > now || span.is_over(due, asked) {
+        if due > now || limits.is_over(due, issued) {
             return None;
         }
         schedule.next += schedule.interval;
@@ -89,7 +90,7 @@ impl Producer {
             } else {
                 -1
             };
-            *sequence = next_sequence(*sequence, self.template.tail.records);
+            *sequence = next_sequence(*sequence, self.template.payload.records);
             let partition = i32::try_from(self.cursor)?;
             self.stamps.push(Stamp {
                 partition,
@@ -110,7 +111,7 @@ impl Producer {
     }
 }
 
-/// The sequence after `records` more, which wraps to 0 behind 2^31 - 1.
+/// The sequence after `records` more. It wraps to 0 after 2^31 - 1.
 pub(super) fn next_sequence(sequence: i32, records: i32) -> i32 {
     sequence.wrapping_add(records) & i32::MAX
 }
@@ -120,44 +121,46 @@ impl Peer for Producer {
         &mut self.wire
     }
 
-    fn send(&mut self, now: Instant, span: &Span, tally: &mut Tally) -> Result<()> {
+    fn send(&mut self, now: Instant, limits: &Limits, tally: &mut Tally) -> Result<()> {
         while self.in_flight.len() < self.in_flight_max {
-            let Some(counted_from) = self.take_due(now, span, tally.asked) else {
+            let Some(counted_from) = self.take_due(now, limits, tally.issued_bytes) else {
                 break;
             };
-            tally.asked += self.template.batch_bytes() as u64;
+            tally.issued_bytes += self.template.batch_bytes() as u64;
             self.queue(counted_from)?;
         }
         let template = Arc::clone(&self.template);
-        self.wire.flush(template.cuts(), &template.tail.bytes)
+        self.wire.flush(template.cuts(), &template.payload.bytes)
     }
 
-    fn answer(&mut self, frame: Range<usize>, now: Instant, tally: &mut Tally) -> Result<()> {
+    fn on_response(&mut self, frame: Range<usize>, now: Instant, tally: &mut Tally) -> Result<()> {
         let frame = self.wire.frame(frame);
         let since = self.in_flight.pop_front().context("an answer to nothing")?;
-        let answered = answer::correlation_id(frame)?;
-        if answered != self.oldest {
+        let received_id = response::correlation_id(frame)?;
+        if received_id != self.oldest {
             bail!(
-                "expected the answer to {}, got that to {answered}",
+                "expected the answer to {}, got that to {received_id}",
                 self.oldest
             );
         }
         self.oldest = self.oldest.wrapping_add(1);
         let batches = self.template.batches();
-        answer::check_produce(frame, batches)?;
-        let records = batches as u64 * u64::from(self.template.tail.records.unsigned_abs());
+        response::check_produce(frame, batches)?;
+        let records = batches as u64 * u64::from(self.template.payload.records.unsigned_abs());
         tally.count(now, since, self.template.batch_bytes() as u64, records);
         Ok(())
     }
 
     fn due(&self) -> Option<Instant> {
-        let room = self.in_flight.len() < self.in_flight_max;
-        self.schedule.filter(|_| room).map(|schedule| schedule.next)
+        let has_capacity = self.in_flight.len() < self.in_flight_max;
+        self.schedule
+            .filter(|_| has_capacity)
+            .map(|schedule| schedule.next)
     }
 
-    fn is_done(&self, now: Instant, span: &Span, tally: &Tally) -> bool {
+    fn is_done(&self, now: Instant, limits: &Limits, tally: &Tally) -> bool {
         let next = self.schedule.map_or(now, |schedule| schedule.next);
-        self.in_flight.is_empty() && span.is_over(next, tally.asked)
+        self.in_flight.is_empty() && limits.is_over(next, tally.issued_bytes)
     }
 }
 
@@ -166,7 +169,7 @@ mod tests {
     use super::next_sequence;
 
     #[test]
-    fn sequences_wrap_to_zero_as_kafkas_do() {
+    fn sequences_wrap_to_zero() {
         assert_eq!(next_sequence(0, 64), 64);
         assert_eq!(next_sequence(i32::MAX, 1), 0);
         assert_eq!(next_sequence(i32::MAX - 1, 5), 3);

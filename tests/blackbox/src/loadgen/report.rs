@@ -1,4 +1,4 @@
-//! What a run measured.
+//! The measurements of a run.
 
 #![allow(
     clippy::cast_precision_loss,
@@ -11,19 +11,19 @@ use anyhow::{Result, anyhow};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// Longest latency that is told apart, in microseconds: ten minutes.
+/// The histogram's upper bound: ten minutes.
 const LATENCY_MAX_US: u64 = 600_000_000;
 
-/// Counts of a run under way.
+/// The counters of a run in progress.
 #[derive(Debug)]
 pub(super) struct Tally {
-    /// Bytes of batches asked for: sent when producing, received when fetching.
-    pub(super) asked: u64,
-    /// Requests that were told to come again.
+    /// Batch bytes that count toward `--bytes`: sent when producing, received when fetching.
+    pub(super) issued_bytes: u64,
+    /// Requests that got a retriable error.
     pub(super) retries: u64,
     measure_from: Instant,
     last: Instant,
-    /// Bytes whose answer came within the measured span.
+    /// Bytes whose response arrived after the warm-up.
     bytes: u64,
     records: u64,
     all_records: u64,
@@ -36,7 +36,7 @@ impl Tally {
         let latency_us = Histogram::new_with_bounds(1, LATENCY_MAX_US, 3)
             .map_err(|e| anyhow!("histogram: {e}"))?;
         Ok(Self {
-            asked: 0,
+            issued_bytes: 0,
             retries: 0,
             measure_from,
             last: measure_from,
@@ -48,7 +48,7 @@ impl Tally {
         })
     }
 
-    /// Counts one request, due or sent at `since` and answered at `now`.
+    /// Counts one request that was due or sent at `since` and completed at `now`.
     pub(super) fn count(&mut self, now: Instant, since: Instant, bytes: u64, records: u64) {
         self.all_records += records;
         if now < self.measure_from {
@@ -92,7 +92,7 @@ impl Tally {
 /// Result of a run, printed as one JSON line. A run with any error has none.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Report {
-    /// From the first measured moment to the last answer.
+    /// From the end of the warm-up to the last response.
     pub seconds: f64,
     /// Bytes of acknowledged or fetched batches, headers included.
     pub bytes: u64,
@@ -100,16 +100,16 @@ pub struct Report {
     pub records: u64,
     /// Records of the whole run, warm-up included.
     pub all_records: u64,
-    /// Requests answered, or transactions committed.
+    /// Completed requests, or committed transactions.
     pub requests: u64,
-    /// Requests of the whole run that were told to come again: mostly because the transaction
-    /// before was not finished.
+    /// Requests of the whole run that got a retriable error, mostly because the previous
+    /// transaction was still completing.
     pub retries: u64,
     /// `bytes` over `seconds`, in 10^6 bytes.
     pub mb_per_second: f64,
     /// `records` over `seconds`.
     pub records_per_second: f64,
-    /// From when a request was due (fixed rate) or queued (full speed) to its answer.
+    /// From when a request was due (fixed rate) or queued (full speed) to its response.
     pub latency_ms: Latency,
     /// User and system time of this process over the whole run.
     pub client_cpu_seconds: f64,
@@ -131,9 +131,9 @@ impl Report {
 pub struct Latency {
     /// Median.
     pub p50: f64,
-    /// 99 of 100.
+    /// 99th percentile.
     pub p99: f64,
-    /// 999 of 1000.
+    /// 99.9th percentile.
     pub p999: f64,
     /// Longest.
     pub max: f64,

@@ -13,11 +13,11 @@ use anyhow::{Context, Result, bail};
 use kafka_protocol::error::ResponseError;
 
 use super::config::{Args, Mode, StartAt};
-use super::engine::{Peer, Span, drive};
+use super::engine::{Limits, Peer, drive};
 use super::fetch::{Fetcher, Position};
 use super::produce::{Producer, Schedule};
 use super::report::{Report, Tally};
-use super::template::{Tail, Template};
+use super::template::{Payload, Template};
 use super::transact::{Id, Plan, Transactor};
 use crate::raw::batch::Record;
 use crate::raw::txn::{self, Dialect};
@@ -27,7 +27,7 @@ use crate::wallclock;
 /// Timeout of the generator's transactions.
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 
-/// Runs what `args` ask for. Blocks; any error of the broker is an error of the run.
+/// Runs the load that `args` describe. Blocks, and fails on any error from the broker.
 pub fn run(args: &Args) -> Result<Report> {
     args.check()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -60,7 +60,7 @@ fn measure<P: Peer>(args: &Args, peers: &mut [P]) -> Result<Report> {
     }
     let begin = wallclock::now();
     let measure_from = begin + Duration::from_secs_f64(args.warmup_seconds);
-    let span = Span {
+    let limits = Limits {
         end: args
             .seconds
             .map(|seconds| measure_from + Duration::from_secs_f64(seconds)),
@@ -69,7 +69,7 @@ fn measure<P: Peer>(args: &Args, peers: &mut [P]) -> Result<Report> {
     };
     let mut tally = Tally::new(measure_from)?;
     let cpu_before = cpu_seconds();
-    drive(peers, &span, &mut tally)?;
+    drive(peers, &limits, &mut tally)?;
     let mut report = tally.report();
     report.client_cpu_seconds = cpu_seconds() - cpu_before;
     if report.requests == 0 {
@@ -110,8 +110,8 @@ async fn prepare_topic(args: &Args) -> Result<(RawClient, String)> {
     Ok((client, ops::sole_leader(&metadata)?))
 }
 
-/// Address of the leader, which is also taken for the coordinator of every id, and the ids with
-/// their sessions.
+/// Returns the leader's address and the transactional IDs with their sessions. The leader is
+/// assumed to be the coordinator of every ID.
 async fn prepare_transact(args: &Args) -> Result<(String, Vec<(String, txn::Session)>)> {
     let (mut client, leader) = prepare_topic(args).await?;
     let numbers = (0..args.ids).map(|index| index * args.id_step);
@@ -119,7 +119,7 @@ async fn prepare_transact(args: &Args) -> Result<(String, Vec<(String, txn::Sess
         .map(|number| format!("{}-{number}", args.id_prefix))
         .collect();
     txn::await_coordinator(&mut client, &args.id_prefix).await?;
-    let sessions = txn::begin_all(&mut client, &ids, TRANSACTION_TIMEOUT_MS).await?;
+    let sessions = txn::init_producer_ids(&mut client, &ids, TRANSACTION_TIMEOUT_MS).await?;
     Ok((leader, ids.into_iter().zip(sessions).collect()))
 }
 
@@ -148,9 +148,9 @@ fn transactors(
         .rate
         .map(|rate| Duration::from_secs_f64(count as f64 / rate));
     let begin = wallclock::now();
-    let mut dealt: Vec<Vec<Id>> = Vec::new();
-    dealt.resize_with(args.connections.min(count), Vec::new);
-    let connections = dealt.len();
+    let mut by_connection: Vec<Vec<Id>> = Vec::new();
+    by_connection.resize_with(args.connections.min(count), Vec::new);
+    let connections = by_connection.len();
     for (index, (name, session)) in ids.into_iter().enumerate() {
         let share = index as f64 / count as f64;
         let schedule = interval.map(|interval| Schedule {
@@ -159,10 +159,10 @@ fn transactors(
         });
         let partition = i32::try_from(index)? % args.partitions;
         let id = Id::new(name, session, partition, begin, schedule);
-        dealt[index % connections].push(id);
+        by_connection[index % connections].push(id);
     }
     let connect = |ids| Transactor::connect(&leader, Arc::clone(&plan), ids);
-    dealt.into_iter().map(connect).collect()
+    by_connection.into_iter().map(connect).collect()
 }
 
 fn producers(
@@ -176,7 +176,7 @@ fn producers(
             .context("the clock is before 1970")?
             .as_millis(),
     )?;
-    let tail = Arc::new(Tail::new(
+    let tail = Arc::new(Payload::new(
         args.batch_bytes,
         args.record_bytes,
         timestamp_ms,
@@ -216,12 +216,12 @@ async fn prepare_fetch(args: &Args) -> Result<(String, Vec<Position>)> {
     let mut client = RawClient::connect(&args.bootstrap).await?;
     let count = args.partitions;
     let found = ops::metadata(&mut client, &args.topic).await?;
-    let there = found
+    let partition_count = found
         .topics
         .first()
         .map_or(0, |topic| topic.partitions.len());
-    let there = i32::try_from(there)?.max(count);
-    let metadata = ops::await_topic(&mut client, &args.topic, there).await?;
+    let partition_count = i32::try_from(partition_count)?.max(count);
+    let metadata = ops::await_topic(&mut client, &args.topic, partition_count).await?;
     let ends = ops::list_offsets(&mut client, &args.topic, count, ops::LATEST).await?;
     let mut positions: Vec<Position> = match args.start_at {
         StartAt::Latest => (0..)
@@ -249,7 +249,7 @@ async fn prepare_fetch(args: &Args) -> Result<(String, Vec<Position>)> {
     Ok((ops::sole_leader(&metadata)?, positions))
 }
 
-/// Partitions are dealt out to the connections; with more connections than partitions some are
+/// Distributes the partitions over the connections. With more connections than partitions, some are
 /// read more than once.
 fn fetchers(args: &Args, leader: &str, positions: &[Position]) -> Result<Vec<Fetcher>> {
     let mut fetchers = Vec::with_capacity(args.connections);

@@ -1,8 +1,8 @@
 //! A Produce request encoded once, patched per send.
 //!
-//! The bytes of a request alternate between *glue* (frame header, partition index, batch header:
-//! owned and patched) and the *tail* (the records: shared by every request of the run). Where the
-//! glue is cut is the same for every request of a template.
+//! A request alternates between *glue* (frame header, partition index and batch header, which are
+//! copied and patched) and the *payload* (the records, shared by every request of the run). The
+//! payload is inserted at the same positions in every request of a template.
 
 use std::sync::Arc;
 
@@ -12,30 +12,29 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::raw::CLIENT_ID;
 use crate::raw::batch::{BatchSpec, CRC_AT, CRC_FROM, Codec, HEADER_LEN, PRODUCER_ID_AT, Record};
 
-/// Version of Produce that is sent: the newest with topic names that implies nothing of the
-/// second transaction protocol.
+/// The newest Produce version that has topic names and does not imply transaction version 2.
 pub(super) const PRODUCE_VERSION: i16 = 11;
 
 const PRODUCE_KEY: i16 = 0;
 const TIMEOUT_MS: i32 = 30_000;
-/// Where the correlation id lies in a frame with its length in front.
+/// Offset of the correlation ID in a length-prefixed frame.
 const CORRELATION_ID_AT: usize = 8;
 
-/// The records of a batch, with what the CRC of a whole batch can be combined from.
+/// The records of a batch, with the values needed to combine a whole batch's CRC.
 #[derive(Debug)]
-pub(super) struct Tail {
+pub(super) struct Payload {
     /// Everything after the batch header.
     pub(super) bytes: Bytes,
-    /// How many records they are.
+    /// The number of records.
     pub(super) records: i32,
-    /// A batch header with true length, deltas, timestamps and count.
+    /// A batch header with the correct length, deltas, timestamps and count.
     header: [u8; HEADER_LEN],
     crc: u32,
-    /// Column `i`: what bit `i` of the CRC of the bytes before becomes behind `bytes`.
+    /// The CRC shift matrix: entry `i` is the effect of bit `i` of the header's CRC after `bytes`.
     shift: [u32; 32],
 }
 
-impl Tail {
+impl Payload {
     /// Random records of `record_bytes` each, as many as fit a batch of `batch_bytes`.
     pub(super) fn new(
         batch_bytes: usize,
@@ -49,8 +48,8 @@ impl Tail {
             ..BatchSpec::default()
         };
         // A record's overhead is at most 16 bytes: length, attributes, deltas, key, headers.
-        let mut room = batch_bytes - HEADER_LEN;
-        while room >= record_bytes + 16 {
+        let mut remaining = batch_bytes - HEADER_LEN;
+        while remaining >= record_bytes + 16 {
             let mut value = vec![0; record_bytes];
             random.fill(&mut value);
             if codec.is_some() {
@@ -63,7 +62,7 @@ impl Tail {
                 value = events.take(record_bytes).collect();
             }
             spec.records.push(Record::value(value));
-            room -= record_bytes + 16;
+            remaining -= record_bytes + 16;
         }
         let records = i32::try_from(spec.records.len()).context("too many records in a batch")?;
         let mut batch = spec.build();
@@ -104,7 +103,7 @@ impl Tail {
     }
 }
 
-/// Where one batch of the request goes and how it is stamped.
+/// The fields that are patched for each batch of a request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Stamp {
     pub(super) partition: i32,
@@ -117,16 +116,21 @@ pub(super) struct Stamp {
 #[derive(Debug)]
 pub(super) struct Template {
     glue: Vec<u8>,
-    /// Positions in the glue behind which a tail goes; each is the end of a batch header.
+    /// Positions in the glue where the payload is inserted; each is the end of a batch header.
     cuts: Vec<usize>,
-    /// For each batch, where its partition index lies.
+    /// The offset of each batch's partition index.
     partition_at: Vec<usize>,
-    pub(super) tail: Arc<Tail>,
+    pub(super) payload: Arc<Payload>,
 }
 
 impl Template {
-    /// Encodes a request of `batches` batches of `tail` to `topic`.
-    pub(super) fn new(topic: &str, acks: i16, batches: usize, tail: Arc<Tail>) -> Result<Self> {
+    /// Encodes a request of `batches` batches of `payload` to `topic`.
+    pub(super) fn new(
+        topic: &str,
+        acks: i16,
+        batches: usize,
+        payload: Arc<Payload>,
+    ) -> Result<Self> {
         let mut glue = BytesMut::new();
         glue.put_i32(0);
         glue.put_i16(PRODUCE_KEY);
@@ -146,22 +150,22 @@ impl Template {
         for _ in 0..batches {
             partition_at.push(glue.len());
             glue.put_i32(0);
-            put_compact_len(&mut glue, Some(tail.batch_len()));
-            glue.put_slice(&tail.header);
+            put_compact_len(&mut glue, Some(payload.batch_len()));
+            glue.put_slice(&payload.header);
             cuts.push(glue.len());
-            // Tagged fields of the partition, behind the tail.
+            // Tagged fields of the partition, after the payload.
             glue.put_u8(0);
         }
         // Tagged fields of the topic and of the request.
         glue.put_slice(&[0, 0]);
-        let len = glue.len() - 4 + batches * tail.bytes.len();
+        let len = glue.len() - 4 + batches * payload.bytes.len();
         let len = i32::try_from(len).context("the request is too long for a frame")?;
         glue[..4].copy_from_slice(&len.to_be_bytes());
         Ok(Self {
             glue: glue.to_vec(),
             cuts,
             partition_at,
-            tail,
+            payload,
         })
     }
 
@@ -170,17 +174,17 @@ impl Template {
         self.cuts.len()
     }
 
-    /// Positions in the glue behind which a tail goes.
+    /// Positions in the glue where the payload is inserted.
     pub(super) fn cuts(&self) -> &[usize] {
         &self.cuts
     }
 
     /// Bytes of all batches in a request.
     pub(super) fn batch_bytes(&self) -> usize {
-        self.batches() * self.tail.batch_len()
+        self.batches() * self.payload.batch_len()
     }
 
-    /// Fills `glue` with a request; `stamps` are as many as the template has batches.
+    /// Fills `glue` with a request. `stamps` has one entry per batch.
     pub(super) fn patch(&self, glue: &mut Vec<u8>, correlation_id: i32, stamps: &[Stamp]) {
         glue.clear();
         glue.extend_from_slice(&self.glue);
@@ -193,12 +197,12 @@ impl Template {
             field.put_i64(stamp.producer_id);
             field.put_i16(stamp.producer_epoch);
             field.put_i32(stamp.base_sequence);
-            self.tail.seal(header);
+            self.payload.seal(header);
         }
     }
 }
 
-/// Length of a compact array, string or bytes: one more than it is, 0 for null.
+/// Writes a compact length: the length plus one, or 0 for null.
 fn put_compact_len(out: &mut BytesMut, len: Option<usize>) {
     let mut value = len.map_or(0, |len| len + 1);
     while value >= 0x80 {
@@ -221,7 +225,7 @@ mod tests {
         let mut from = 0;
         for &cut in template.cuts() {
             frame.put_slice(&glue[from..cut]);
-            frame.put_slice(&template.tail.bytes);
+            frame.put_slice(&template.payload.bytes);
             from = cut;
         }
         frame.put_slice(&glue[from..]);
@@ -229,9 +233,9 @@ mod tests {
     }
 
     #[test]
-    fn the_crate_decodes_a_patched_request_and_every_crc_is_true() {
-        let tail = Arc::new(Tail::new(4_000, 100, 1_700_000_000_000, None).unwrap());
-        let template = Template::new("t", -1, 3, Arc::clone(&tail)).unwrap();
+    fn patched_request_decodes_and_has_valid_crcs() {
+        let payload = Arc::new(Payload::new(4_000, 100, 1_700_000_000_000, None).unwrap());
+        let template = Template::new("t", -1, 3, Arc::clone(&payload)).unwrap();
         let stamp = |i: i32| Stamp {
             partition: i,
             producer_id: 1 << 40,
@@ -269,16 +273,16 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_as_long_as_asked_for_within_a_record() {
+    fn batch_fits_the_requested_size_and_is_not_empty() {
         for (batch, record) in [
             (65_536, 1_024),
             (1_048_576, 1_024),
             (200, 100),
             (16_384, 100),
         ] {
-            let tail = Tail::new(batch, record, 0, None).unwrap();
+            let payload = Payload::new(batch, record, 0, None).unwrap();
             assert!(
-                tail.batch_len() <= batch && tail.records >= 1,
+                payload.batch_len() <= batch && payload.records >= 1,
                 "{batch} {record}"
             );
         }

@@ -1,4 +1,4 @@
-//! One connection of many transactional ids, each of which has one transaction after the other.
+//! One connection shared by many transactional IDs, each running transactions in sequence.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, EndTxnRequest, ProduceRequest};
 use kafka_protocol::protocol::Request;
 
-use super::engine::{Peer, Span};
+use super::engine::{Limits, Peer};
 use super::produce::{Schedule, next_sequence};
 use super::report::Tally;
 use super::wire::Wire;
@@ -20,17 +20,17 @@ use crate::raw::txn::{self, Dialect, Session};
 use crate::raw::{decode_response, encode_request};
 
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, NOT_ENOUGH_REPLICAS
-/// (what the first dialect is told of a coordinator that is busy), CONCURRENT_TRANSACTIONS.
-const PASSES: [i16; 5] = [14, 15, 16, 19, txn::CONCURRENT];
+/// (which a version 1 Produce gets while the coordinator is busy), CONCURRENT_TRANSACTIONS.
+const RETRIABLE: [i16; 5] = [14, 15, 16, 19, txn::CONCURRENT];
 
-/// What every transaction of a run is.
+/// The parameters shared by all transactions of a run.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) topic: String,
     pub(super) dialect: Dialect,
     /// The records of a transaction: one batch to one partition.
     pub(super) records: Vec<Record>,
-    /// Pause before a request is sent again that was told to come again.
+    /// Backoff after a retriable error.
     pub(super) retry: Duration,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Plan {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     /// Between two transactions.
-    Rest,
+    Idle,
     Add,
     Produce,
     End,
@@ -53,10 +53,10 @@ pub(super) struct Id {
     partition: i32,
     sequence: i32,
     step: Step,
-    /// Moment from which the transaction is counted.
+    /// The latency start time of the transaction.
     since: Instant,
-    /// When the request of the step is to be sent again; `None` while it is answered or at rest.
-    again: Option<Instant>,
+    /// When to retry the current step; `None` while a request is in flight or the ID is idle.
+    retry_at: Option<Instant>,
     schedule: Option<Schedule>,
 }
 
@@ -73,21 +73,22 @@ impl Id {
             session,
             partition,
             sequence: 0,
-            step: Step::Rest,
+            step: Step::Idle,
             since,
-            again: None,
+            retry_at: None,
             schedule,
         }
     }
 
-    /// The moment from which a transaction that begins now is counted; `None` if none is due.
-    fn take_due(&mut self, now: Instant, span: &Span) -> Option<Instant> {
+    /// The latency start time for a transaction that begins now; `None` if none is due.
+    fn take_due(&mut self, now: Instant, limits: &Limits) -> Option<Instant> {
         let Some(schedule) = &mut self.schedule else {
-            return (!span.is_over(now, 0)).then_some(now);
+            return (!limits.is_over(now, 0)).then_some(now);
         };
-        // What was due before the end is done, late or not: leaving it out would hide a stall.
+        // A transaction that was due before the end runs even if late: skipping it would hide a
+        // stall.
         let due = schedule.next;
-        if due > now || span.is_over(due, 0) {
+        if due > now || limits.is_over(due, 0) {
             return None;
         }
         schedule.next += schedule.interval;
@@ -104,7 +105,7 @@ impl Id {
         } = self;
         let dialect = plan.dialect;
         match self.step {
-            Step::Rest => bail!("{name} is at rest"),
+            Step::Idle => bail!("{name} is at rest"),
             Step::Add => {
                 let request = txn::add_request(name, *session, &plan.topic, *partition);
                 encode_request(&request, txn::ADD_VERSION, correlation_id)
@@ -129,20 +130,20 @@ impl Id {
         }
     }
 
-    /// Takes the answer to the present step; its error code.
-    fn answered(&mut self, plan: &Plan, frame: Bytes) -> Result<i16> {
+    /// Handles the response to the current step and returns its error code.
+    fn handle_response(&mut self, plan: &Plan, frame: Bytes) -> Result<i16> {
         match self.step {
-            Step::Rest => bail!("{} awaited no answer", self.name),
+            Step::Idle => bail!("{} awaited no answer", self.name),
             Step::Add => {
-                let answer = decode::<AddPartitionsToTxnRequest>(frame, txn::ADD_VERSION)?;
-                let topic = answer.results_by_topic_v3_and_below.first();
+                let response = decode::<AddPartitionsToTxnRequest>(frame, txn::ADD_VERSION)?;
+                let topic = response.results_by_topic_v3_and_below.first();
                 let first = topic.and_then(|topic| topic.results_by_partition.first());
                 Ok(first.context("no partition")?.partition_error_code)
             }
             Step::Produce => {
                 let version = plan.dialect.produce_version();
-                let answer = decode::<ProduceRequest>(frame, version)?;
-                let topic = answer.responses.first();
+                let response = decode::<ProduceRequest>(frame, version)?;
+                let topic = response.responses.first();
                 let first = topic.and_then(|topic| topic.partition_responses.first());
                 let code = first.context("no partition")?.error_code;
                 if code == 0 {
@@ -153,12 +154,12 @@ impl Id {
             }
             Step::End => {
                 let version = plan.dialect.end_version();
-                let answer = decode::<EndTxnRequest>(frame, version)?;
-                if plan.dialect == Dialect::V2 && answer.error_code == 0 {
-                    self.session = (answer.producer_id.0, answer.producer_epoch);
+                let response = decode::<EndTxnRequest>(frame, version)?;
+                if plan.dialect == Dialect::V2 && response.error_code == 0 {
+                    self.session = (response.producer_id.0, response.producer_epoch);
                     self.sequence = 0;
                 }
-                Ok(answer.error_code)
+                Ok(response.error_code)
             }
         }
     }
@@ -174,9 +175,9 @@ pub(super) struct Transactor {
     wire: Wire,
     plan: Arc<Plan>,
     ids: Vec<Id>,
-    /// Whose requests are unanswered, in order.
+    /// Indexes into `ids` of the in-flight requests, oldest first.
     in_flight: VecDeque<usize>,
-    /// Correlation id of the oldest unanswered request.
+    /// Correlation ID of the oldest in-flight request.
     oldest: i32,
 }
 
@@ -210,11 +211,11 @@ impl Peer for Transactor {
         &mut self.wire
     }
 
-    fn send(&mut self, now: Instant, span: &Span, _: &mut Tally) -> Result<()> {
+    fn send(&mut self, now: Instant, limits: &Limits, _: &mut Tally) -> Result<()> {
         for index in 0..self.ids.len() {
             let id = &mut self.ids[index];
-            if id.step == Step::Rest {
-                let Some(since) = id.take_due(now, span) else {
+            if id.step == Step::Idle {
+                let Some(since) = id.take_due(now, limits) else {
                     continue;
                 };
                 id.since = since;
@@ -222,19 +223,19 @@ impl Peer for Transactor {
                     Dialect::V1 => Step::Add,
                     Dialect::V2 => Step::Produce,
                 };
-            } else if id.again.is_none_or(|again| again > now) {
+            } else if id.retry_at.is_none_or(|retry_at| retry_at > now) {
                 continue;
             }
-            id.again = None;
+            id.retry_at = None;
             self.queue(index)?;
         }
         self.wire.flush(&[], &[])
     }
 
-    fn answer(&mut self, frame: Range<usize>, now: Instant, tally: &mut Tally) -> Result<()> {
+    fn on_response(&mut self, frame: Range<usize>, now: Instant, tally: &mut Tally) -> Result<()> {
         let frame = Bytes::copy_from_slice(self.wire.frame(frame));
         let index = self.in_flight.pop_front().context("an answer to nothing")?;
-        let correlation_id = super::answer::correlation_id(&frame)?;
+        let correlation_id = super::response::correlation_id(&frame)?;
         if correlation_id != self.oldest {
             bail!(
                 "expected the answer to {}, got that to {correlation_id}",
@@ -243,17 +244,17 @@ impl Peer for Transactor {
         }
         self.oldest = self.oldest.wrapping_add(1);
         let id = &mut self.ids[index];
-        let code = id.answered(&self.plan, frame)?;
-        if PASSES.contains(&code) {
-            id.again = Some(now + self.plan.retry);
+        let code = id.handle_response(&self.plan, frame)?;
+        if RETRIABLE.contains(&code) {
+            id.retry_at = Some(now + self.plan.retry);
             tally.retries += 1;
             return Ok(());
         }
         check(code, &format!("{:?} of {}", id.step, id.name))?;
         id.step = match id.step {
-            Step::Rest | Step::End => {
+            Step::Idle | Step::End => {
                 tally.count(now, id.since, 0, self.plan.records.len() as u64);
-                id.step = Step::Rest;
+                id.step = Step::Idle;
                 return Ok(());
             }
             Step::Add => Step::Produce,
@@ -264,16 +265,16 @@ impl Peer for Transactor {
 
     fn due(&self) -> Option<Instant> {
         let due = self.ids.iter().filter_map(|id| match id.step {
-            Step::Rest => id.schedule.map(|schedule| schedule.next),
-            _ => id.again,
+            Step::Idle => id.schedule.map(|schedule| schedule.next),
+            _ => id.retry_at,
         });
         due.min()
     }
 
-    fn is_done(&self, now: Instant, span: &Span, _: &Tally) -> bool {
+    fn is_done(&self, now: Instant, limits: &Limits, _: &Tally) -> bool {
         self.ids.iter().all(|id| {
             let next = id.schedule.map_or(now, |schedule| schedule.next);
-            id.step == Step::Rest && span.is_over(next, 0)
+            id.step == Step::Idle && limits.is_over(next, 0)
         })
     }
 }

@@ -9,12 +9,12 @@ use rustix::buffer::spare_capacity;
 
 /// Most slices handed to one writev.
 const SLICES_MAX: usize = 64;
-/// Least room offered to one read, in bytes.
-const READ_ROOM: usize = 256 * 1024;
-/// Longest answer accepted, in bytes.
+/// Minimum free buffer space for one read, in bytes.
+const READ_BUFFER_MIN: usize = 256 * 1024;
+/// Longest response accepted, in bytes.
 const FRAME_LEN_MAX: usize = 512 * 1024 * 1024;
 
-/// The socket, what is still to be written and what was read but not consumed.
+/// A socket with its write queue and read buffer.
 #[derive(Debug)]
 pub(super) struct Wire {
     stream: TcpStream,
@@ -38,7 +38,7 @@ impl Wire {
             stream,
             outbox: VecDeque::new(),
             written: 0,
-            inbox: Vec::with_capacity(READ_ROOM),
+            inbox: Vec::with_capacity(READ_BUFFER_MIN),
             consumed: 0,
             spare: Vec::new(),
         })
@@ -53,7 +53,7 @@ impl Wire {
         !self.outbox.is_empty()
     }
 
-    /// A buffer for the next request; give it back with [`Wire::queue`].
+    /// A buffer for the next request. Return it with [`Wire::queue`].
     pub(super) fn buffer(&mut self) -> Vec<u8> {
         self.spare.pop().unwrap_or_default()
     }
@@ -63,11 +63,11 @@ impl Wire {
         self.outbox.push_back(glue);
     }
 
-    /// Writes until all is written or the socket is full. Behind each position of `cuts` in a
-    /// queued request comes `tail`.
-    pub(super) fn flush(&mut self, cuts: &[usize], tail: &[u8]) -> Result<()> {
+    /// Writes until the queue is empty or the socket is full. The payload is inserted at each
+    /// position of `cuts` in every queued request.
+    pub(super) fn flush(&mut self, cuts: &[usize], payload: &[u8]) -> Result<()> {
         while !self.outbox.is_empty() {
-            let slices = self.slices(cuts, tail);
+            let slices = self.slices(cuts, payload);
             let written = match (&self.stream).write_vectored(&slices) {
                 Ok(0) => bail!("the broker takes no more bytes"),
                 Ok(written) => written,
@@ -77,7 +77,7 @@ impl Wire {
             };
             self.written += written;
             while let Some(first) = self.outbox.front() {
-                let len = first.len() + cuts.len() * tail.len();
+                let len = first.len() + cuts.len() * payload.len();
                 if self.written < len {
                     break;
                 }
@@ -88,7 +88,7 @@ impl Wire {
         Ok(())
     }
 
-    fn slices<'a>(&'a self, cuts: &[usize], tail: &'a [u8]) -> Vec<IoSlice<'a>> {
+    fn slices<'a>(&'a self, cuts: &[usize], payload: &'a [u8]) -> Vec<IoSlice<'a>> {
         let mut slices = Vec::with_capacity(SLICES_MAX);
         let mut skip = self.written;
         let mut push = |slices: &mut Vec<IoSlice<'a>>, part: &'a [u8]| {
@@ -102,7 +102,7 @@ impl Wire {
             let mut from = 0;
             for &cut in cuts {
                 push(&mut slices, &glue[from..cut]);
-                push(&mut slices, tail);
+                push(&mut slices, payload);
                 from = cut;
             }
             push(&mut slices, &glue[from..]);
@@ -122,7 +122,7 @@ impl Wire {
         let missing = self
             .frame_len()?
             .map_or(0, |len| len.saturating_sub(self.inbox.len()));
-        self.inbox.reserve(missing.max(READ_ROOM));
+        self.inbox.reserve(missing.max(READ_BUFFER_MIN));
         match rustix::io::read(&self.stream, spare_capacity(&mut self.inbox)) {
             Ok(0) => bail!("the broker closed the connection"),
             Ok(_) => Ok(true),

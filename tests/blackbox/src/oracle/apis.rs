@@ -88,7 +88,7 @@ const STREAMS: &str = "streams groups are not supported";
 const SCHEMA: &str = "the decoder has no newer schema";
 
 /// Keys that are not served, or not to Kafka's highest version, and why.
-pub const LACKING: &[(i16, &str)] = &[
+pub const UNSUPPORTED: &[(i16, &str)] = &[
     (2, "the decoder has no newer schema; v11 only adds tiering"),
     (8, SCHEMA),
     (9, SCHEMA),

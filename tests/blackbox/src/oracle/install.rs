@@ -10,8 +10,8 @@ use crate::process::{cache_dir, repository};
 /// Version of Apache Kafka in `tests/oracle/pom.xml`.
 pub const KAFKA_VERSION: &str = "4.3.1";
 
-/// The class path of a node and its tools. The first call in a cache runs `mvn`; calls of several
-/// processes at once wait for each other.
+/// The class path of a node and its tools. The first call for a cache runs `mvn`, and a file lock
+/// serializes concurrent processes.
 pub fn class_path() -> Result<String> {
     let cache = cache_dir();
     create_dir_all(&cache).with_context(|| cache.display().to_string())?;

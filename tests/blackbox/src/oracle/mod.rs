@@ -1,5 +1,5 @@
-//! A real Apache Kafka node, assembled from Maven artifacts: the judge of what is Kafka's
-//! behaviour, and the peer of the benchmark.
+//! A real Apache Kafka node, assembled from Maven artifacts: the reference for Kafka's behaviour,
+//! and the baseline of the benchmark.
 //!
 //! The jars are fetched once with `mvn` into the cache. A node has its own temporary data
 //! directory and free ports on 127.0.0.1, and is killed when its handle is dropped.
@@ -25,15 +25,15 @@ use crate::wallclock::poll_until;
 pub use install::{KAFKA_VERSION, class_path};
 
 /// How long a node may take to open its port.
-const STARTUP: Duration = Duration::from_mins(3);
+const STARTUP_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// How a node is set up.
 #[derive(Debug, Clone)]
 pub struct OracleOptions {
-    /// Lines of server.properties behind ours; of a key given twice the last one counts.
-    /// `{listeners}` in a value stands for our listeners.
+    /// Appended to server.properties, so they override the defaults. `{listeners}` in a value
+    /// expands to the default listeners.
     pub properties: Vec<(String, String)>,
-    /// Most heap, in MiB.
+    /// Maximum heap size, in MiB.
     pub heap_mib: u32,
     /// `transaction.version` at format time; `None` is Kafka's default.
     pub transaction_version: Option<u8>,
@@ -62,7 +62,7 @@ pub struct KafkaNode {
     dir: TempDir,
     class_path: String,
     heap_mib: u32,
-    /// Of clients and of the controller.
+    /// The client port and the controller port.
     ports: [Port; 2],
 }
 
@@ -167,7 +167,7 @@ fn server_properties(
     lines.join("\n") + "\n"
 }
 
-/// One node that is its own controller, with the inner topics small.
+/// One node that is its own controller, with small internal topics.
 const FIXED_PROPERTIES: &str = "
 process.roles=broker,controller
 node.id=1
@@ -220,8 +220,8 @@ fn format_storage(class_path: &str, dir: &Path, transaction_version: Option<u8>)
     Ok(())
 }
 
-/// `bits` as a cluster id of Kafka: unpadded URL-safe base64, 22 characters. None begins with `-`,
-/// which the tool takes for an option: such a first digit, `A` takes its place.
+/// `bits` as a Kafka cluster ID: 22 characters of unpadded URL-safe base64. A leading `-` is
+/// replaced with `A`, because the storage tool would parse it as an option.
 fn cluster_id(bits: u128) -> String {
     let mut id = URL_SAFE_NO_PAD.encode(bits.to_be_bytes());
     if id.starts_with('-') {
@@ -254,7 +254,7 @@ fn launch(class_path: &str, dir: &Path, heap_mib: u32, port: u16) -> Result<Proc
         .stderr(log);
     let mut process = Process::new(command.spawn().context("java")?);
     let mut ended = false;
-    let open = poll_until(STARTUP, Duration::from_millis(10), || {
+    let open = poll_until(STARTUP_TIMEOUT, Duration::from_millis(10), || {
         ended = !process.is_running().unwrap_or(false);
         ended || TcpStream::connect(("127.0.0.1", port)).is_ok()
     });
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_id_has_the_form_that_kafka_reads() {
+    fn cluster_id_is_base64_without_a_leading_hyphen() {
         assert_eq!(cluster_id(0), "AAAAAAAAAAAAAAAAAAAAAA");
         assert_eq!(cluster_id(u128::MAX), "_____________________w");
         // Six bits of `-` come first.
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn later_properties_come_behind_ours() {
+    fn caller_properties_override_the_defaults() {
         let options = OracleOptions {
             properties: vec![("node.id".into(), "0".into())],
             flush_every_append: true,

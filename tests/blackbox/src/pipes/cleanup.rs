@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::scenario::committed;
 use crate::flights::broker::Broker;
-use crate::flights::wall::{Deadline, pause};
+use crate::flights::deadline::{Deadline, pause};
 use crate::process::output;
 use crate::raw::{RawClient, ops};
 

@@ -1,4 +1,4 @@
-//! The programs, in the words of `tests/clients/README.md`.
+//! The pipeline programs that `tests/clients/README.md` describes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -6,14 +6,14 @@ use std::process::{ChildStdin, Command};
 
 use anyhow::Context as _;
 
-use crate::flights::child::{Running, Streams, java_from, need, with};
-use crate::flights::wall::Deadline;
+use crate::flights::child::{ChildProcess, Streams, java_from, require_file, with_args};
+use crate::flights::deadline::Deadline;
 use crate::process::{cache_dir, repository};
 
-/// How often a program may end by itself, whatever else: what ends a session ends it.
+/// How often a program may exit on its own, as it does on any error that ends its producer session.
 const RESTARTS_MAX: usize = 60;
-/// And for each time that the broker is killed.
-const RESTARTS_A_KILL: usize = 3;
+/// Additional exits allowed for each broker kill.
+const RESTARTS_PER_KILL: usize = 3;
 
 /// A client that moves records in transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl Client {
         let clients = cache_dir().join("clients");
         let python = |library: &str| {
             let path = clients.join("venv").join("bin").join("python");
-            need(&path, "run scripts/setup-clients.sh python")?;
+            require_file(&path, "run scripts/setup-clients.sh python")?;
             let mut command = Command::new(path);
             command.arg(repository().join("tests/clients/python/pipes.py"));
             command.arg(library);
@@ -71,7 +71,7 @@ impl Client {
             Self::Aiokafka => python("aiokafka"),
             Self::Java => {
                 let classes = clients.join("java");
-                need(
+                require_file(
                     &classes.join("Pipe.class"),
                     "run scripts/setup-clients.sh java",
                 )?;
@@ -79,12 +79,12 @@ impl Client {
             }
             Self::FranzGo => {
                 let path = clients.join("bin").join("flights-franz-go");
-                need(&path, "run scripts/setup-clients.sh go")?;
-                Ok(with(Command::new(path), ["pipe"]))
+                require_file(&path, "run scripts/setup-clients.sh go")?;
+                Ok(with_args(Command::new(path), ["pipe"]))
             }
             Self::Kafkajs => {
                 let dir = clients.join("node");
-                need(&dir.join("installed"), "run scripts/setup-clients.sh node")?;
+                require_file(&dir.join("installed"), "run scripts/setup-clients.sh node")?;
                 let mut command = Command::new("node");
                 command.env("NODE_PATH", dir.join("node_modules"));
                 command.arg(repository().join("tests/clients/node/pipes.js"));
@@ -94,9 +94,9 @@ impl Client {
     }
 }
 
-/// Where records come from and go to.
+/// The broker, topics and group of a pipeline.
 #[derive(Debug)]
-pub(super) struct Way {
+pub(super) struct PipeConfig {
     pub(super) broker: SocketAddr,
     pub(super) input: &'static str,
     pub(super) group: &'static str,
@@ -106,29 +106,33 @@ pub(super) struct Way {
     pub(super) dir: PathBuf,
 }
 
-/// A client at work, over its lives.
+/// A pipeline program, across its restarts.
 #[derive(Debug)]
 pub(super) struct Pipe {
     pub(super) client: Client,
-    running: Running,
-    /// Closed, it tells the program to end.
+    running: ChildProcess,
+    /// Closing it makes the program exit.
     stdin: Option<ChildStdin>,
-    lives: usize,
-    /// Lives that the program ended by itself.
-    pub(super) ended: usize,
+    starts: usize,
+    /// How often the program exited on its own.
+    pub(super) exits: usize,
     /// Committed offsets, by partition; -1 where there are none.
     pub(super) committed: Vec<i64>,
 }
 
 impl Pipe {
-    pub(super) fn start(client: Client, way: &Way, partitions: usize) -> anyhow::Result<Self> {
-        let (running, stdin) = life(client, way, 0)?;
+    pub(super) fn start(
+        client: Client,
+        config: &PipeConfig,
+        partitions: usize,
+    ) -> anyhow::Result<Self> {
+        let (running, stdin) = spawn(client, config, 0)?;
         Ok(Self {
             client,
             running,
             stdin: Some(stdin),
-            lives: 1,
-            ended: 0,
+            starts: 1,
+            exits: 0,
             committed: vec![-1; partitions],
         })
     }
@@ -136,53 +140,72 @@ impl Pipe {
     /// Starts it again if it has ended by itself.
     ///
     /// # Errors
-    /// If it does so all the time.
-    pub(super) fn tend(&mut self, way: &Way, kills: usize) -> anyhow::Result<()> {
-        let Some(status) = self.running.ended()? else {
+    /// If it has exited too often.
+    pub(super) fn restart_if_exited(
+        &mut self,
+        config: &PipeConfig,
+        kills: usize,
+    ) -> anyhow::Result<()> {
+        let Some(status) = self.running.try_wait()? else {
             return Ok(());
         };
-        self.ended += 1;
+        self.exits += 1;
         anyhow::ensure!(
-            self.ended <= RESTARTS_MAX + RESTARTS_A_KILL * kills,
+            self.exits <= RESTARTS_MAX + RESTARTS_PER_KILL * kills,
             "{} ended by itself {} times, now with {status}\n{}",
             self.client.name(),
-            self.ended,
+            self.exits,
             self.running.tail()
         );
-        self.again(way)
+        self.restart(config)
     }
 
-    /// SIGKILL, and another life.
-    pub(super) fn kill(&mut self, way: &Way) -> anyhow::Result<()> {
+    /// Kills it with SIGKILL and restarts it.
+    pub(super) fn kill(&mut self, config: &PipeConfig) -> anyhow::Result<()> {
         self.running.kill()?;
-        self.again(way)
+        self.restart(config)
     }
 
-    fn again(&mut self, way: &Way) -> anyhow::Result<()> {
-        let (running, stdin) = life(self.client, way, self.lives)?;
-        self.lives += 1;
+    fn restart(&mut self, config: &PipeConfig) -> anyhow::Result<()> {
+        let (running, stdin) = spawn(self.client, config, self.starts)?;
+        self.starts += 1;
         self.running = running;
         self.stdin = Some(stdin);
         Ok(())
     }
 
-    /// Asks it to end.
+    /// Closes its standard input and waits for it to exit.
     pub(super) fn stop(&mut self, deadline: Deadline) -> anyhow::Result<()> {
         self.stdin = None;
-        self.running.end(deadline).map(drop)
+        self.running.wait(deadline).map(drop)
     }
 }
 
-fn life(client: Client, way: &Way, number: usize) -> anyhow::Result<(Running, ChildStdin)> {
+fn spawn(
+    client: Client,
+    config: &PipeConfig,
+    number: usize,
+) -> anyhow::Result<(ChildProcess, ChildStdin)> {
     let name = client.name();
-    let broker = way.broker.to_string();
-    let mut command = with(
+    let broker = config.broker.to_string();
+    let mut command = with_args(
         client.program()?,
-        [broker.as_str(), way.input, way.group, &way.output, name],
+        [
+            broker.as_str(),
+            config.input,
+            config.group,
+            &config.output,
+            name,
+        ],
     );
-    command.env("FENCEPOST_PIPES_PROTOCOL", way.protocol);
-    let file = way.dir.join(format!("{name}-{number}.out"));
-    let mut running = Running::start(name, command, Streams::Led(file), &way.dir)?;
+    command.env("FENCEPOST_PIPES_PROTOCOL", config.protocol);
+    let file = config.dir.join(format!("{name}-{number}.out"));
+    let mut running = ChildProcess::start(
+        name,
+        command,
+        Streams::StdinPipedStdoutToFile(file),
+        &config.dir,
+    )?;
     let stdin = running.take_stdin().with_context(|| name.to_owned())?;
     Ok((running, stdin))
 }

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::flights::child::{Running, Streams};
+use crate::flights::child::{ChildProcess, Streams};
 use crate::flights::clients::{Client, Target};
-use crate::flights::wall::{Deadline, pause};
+use crate::flights::deadline::{Deadline, pause};
 
 /// Records that are written at a time.
 const LINES: u32 = 20;
 
 #[derive(Debug)]
 pub(super) struct Feed {
-    writer: Running,
+    writer: ChildProcess,
     limits: Sender<usize>,
 }
 
@@ -26,16 +26,21 @@ impl Feed {
         target: Target<'_>,
         values: &[&[u8]],
         keys: usize,
-        lasting: Duration,
+        duration: Duration,
         dir: &Path,
     ) -> Result<Self> {
         let name = format!("feed-{}", target.topic);
-        let mut writer = Running::start(&name, Client::Kcat.writer(target)?, Streams::Fed, dir)?;
+        let mut writer = ChildProcess::start(
+            &name,
+            Client::Kcat.writer(target)?,
+            Streams::StdinPiped,
+            dir,
+        )?;
         let line = |(n, value): (usize, &&[u8])| {
             [format!("{}\t", n % keys).as_bytes(), value, b"\n"].concat()
         };
         let lines: Vec<Vec<u8>> = values.iter().enumerate().map(line).collect();
-        let step = lasting * LINES / u32::try_from(lines.len())?;
+        let step = duration * LINES / u32::try_from(lines.len())?;
         let mut stdin = writer.take_stdin()?;
         let (limits, next_limit) = channel();
         std::thread::spawn(move || {
@@ -61,6 +66,6 @@ impl Feed {
 
     /// Waits until every record is acknowledged.
     pub(super) fn finish(&mut self, deadline: Deadline) -> Result<()> {
-        self.writer.finish(deadline)
+        self.writer.wait_for_success(deadline)
     }
 }

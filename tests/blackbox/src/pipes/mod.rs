@@ -1,5 +1,5 @@
-//! Consume, transform, produce: real clients that move records from topic to topic in transactions,
-//! under kills, and a verdict over what came out.
+//! Consume-transform-produce: real clients copy records between topics in transactions while they
+//! and the broker are killed. The output must contain every record exactly once.
 
 mod cleanup;
 mod client;

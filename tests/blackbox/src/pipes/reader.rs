@@ -1,15 +1,14 @@
-//! A consumer of committed records that reads an output while it is written: librdkafka through
-//! confluent-kafka.
+//! A read_committed consumer (confluent-kafka) that reads an output topic while it is written.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
-use crate::flights::child::{Running, Streams, with};
+use crate::flights::child::{ChildProcess, Streams, with_args};
 use crate::flights::clients::Client;
+use crate::flights::deadline::Deadline;
 use crate::flights::input::PARTITIONS;
-use crate::flights::wall::Deadline;
 
 /// A record as it was printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,11 +40,11 @@ pub(super) fn lines(text: &[u8]) -> anyhow::Result<Vec<Line<'_>>> {
     records.collect()
 }
 
-/// A consumer at work.
+/// A running consumer.
 #[derive(Debug)]
 pub(super) struct Reader {
     topic: String,
-    running: Running,
+    running: ChildProcess,
     seen: PathBuf,
 }
 
@@ -64,8 +63,9 @@ impl Reader {
         let seen = dir.join(format!("{name}.out"));
         let (broker, count) = (broker.to_string(), count.to_string());
         let args = ["consume", &broker, topic, &PARTITIONS.to_string(), &count];
-        let command = with(Client::PythonConfluent.program()?, args);
-        let running = Running::start(&name, command, Streams::Stored(seen.clone()), dir)?;
+        let command = with_args(Client::PythonConfluent.program()?, args);
+        let running =
+            ChildProcess::start(&name, command, Streams::StdoutToFile(seen.clone()), dir)?;
         Ok(Self {
             topic: topic.to_owned(),
             running,
@@ -73,9 +73,9 @@ impl Reader {
         })
     }
 
-    /// Fails if it gave up.
+    /// Fails if it has exited with an error.
     pub(super) fn check(&mut self) -> anyhow::Result<()> {
-        match self.running.ended()? {
+        match self.running.try_wait()? {
             Some(status) if !status.success() => bail!(
                 "the reader of {} ended with {status}\n{}",
                 self.topic,
@@ -85,12 +85,16 @@ impl Reader {
         }
     }
 
-    /// Waits until it is done, and compares what it saw with what `is` there in the end.
+    /// Waits for it to finish, and compares the records that it consumed with the final log.
     ///
     /// # Errors
-    /// If a record came out of order, is not there any more, or was never seen.
-    pub(super) fn saw(&mut self, mut is: Vec<Line<'_>>, deadline: Deadline) -> anyhow::Result<()> {
-        self.running.finish(deadline)?;
+    /// If a record arrived out of order, is missing from the final log, or was never consumed.
+    pub(super) fn verify(
+        &mut self,
+        mut stored: Vec<Line<'_>>,
+        deadline: Deadline,
+    ) -> anyhow::Result<()> {
+        self.running.wait_for_success(deadline)?;
         let text = std::fs::read(&self.seen)?;
         let mut saw = lines(&text)?;
         let mut next = [0; PARTITIONS];
@@ -104,14 +108,14 @@ impl Reader {
             *next = line.offset + 1;
         }
         saw.sort_unstable();
-        is.sort_unstable();
-        let differs = saw.iter().zip(&is).find(|(saw, is)| saw != is);
+        stored.sort_unstable();
+        let differs = saw.iter().zip(&stored).find(|(saw, stored)| saw != stored);
         ensure!(
-            saw == is,
+            saw == stored,
             "{}: {} records were seen, {} are there; first difference {differs:?}",
             self.topic,
             saw.len(),
-            is.len()
+            stored.len()
         );
         Ok(())
     }
@@ -123,32 +127,33 @@ mod tests {
 
     use super::*;
 
-    fn saw(text: &str, is: &str) -> Result<(), String> {
+    fn verify_output(text: &str, stored: &str) -> Result<(), String> {
         let dir = tempfile::tempdir().unwrap();
         let seen = dir.path().join("seen");
         std::fs::write(&seen, text.replace(' ', "\t")).unwrap();
-        let streams = Streams::Stored(dir.path().join("none"));
-        let running = Running::start("true", Command::new("true"), streams, dir.path()).unwrap();
+        let streams = Streams::StdoutToFile(dir.path().join("none"));
+        let running =
+            ChildProcess::start("true", Command::new("true"), streams, dir.path()).unwrap();
         let mut reader = Reader {
             topic: "t".to_owned(),
             running,
             seen,
         };
-        let is = is.replace(' ', "\t");
+        let stored = stored.replace(' ', "\t");
         let deadline = Deadline::after(std::time::Duration::from_mins(1));
-        let judged = reader.saw(lines(is.as_bytes()).unwrap(), deadline);
-        judged.map_err(|error| error.to_string())
+        let result = reader.verify(lines(stored.as_bytes()).unwrap(), deadline);
+        result.map_err(|error| error.to_string())
     }
 
     #[test]
-    fn what_a_reader_saw_must_be_what_is_there() {
-        let is = "0 0  a\n0 2  b\n1 0  c\n";
-        assert_eq!(saw("1 0  c\n0 0  a\n0 2  b\n", is), Ok(()));
-        let aborted = saw("0 0  a\n0 1  x\n1 0  c\n", is).unwrap_err();
+    fn consumed_records_must_equal_the_final_log() {
+        let stored = "0 0  a\n0 2  b\n1 0  c\n";
+        assert_eq!(verify_output("1 0  c\n0 0  a\n0 2  b\n", stored), Ok(()));
+        let aborted = verify_output("0 0  a\n0 1  x\n1 0  c\n", stored).unwrap_err();
         assert!(aborted.contains("first difference"), "{aborted}");
-        let twice = saw("0 0  a\n0 0  a\n0 2  b\n", is).unwrap_err();
+        let twice = verify_output("0 0  a\n0 0  a\n0 2  b\n", stored).unwrap_err();
         assert!(twice.contains("came behind offset 1"), "{twice}");
-        let short = saw("0 0  a\n", is).unwrap_err();
+        let short = verify_output("0 0  a\n", stored).unwrap_err();
         assert!(
             short.contains("1 records were seen, 3 are there"),
             "{short}"

@@ -1,5 +1,5 @@
-//! All clients at once on one broker: each moves the same records to a topic of its own, while it
-//! and the broker are killed.
+//! All clients run concurrently against one broker. Each copies the same records to its own topic,
+//! while it and the broker are killed.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,14 +11,14 @@ use kafka_protocol::messages::{ConsumerGroupDescribeRequest, GroupId};
 
 use super::Client;
 use super::cleanup::{self, Cleanup};
-use super::client::{Pipe, Way};
+use super::client::{Pipe, PipeConfig};
 use super::feed::Feed;
 use super::reader::{Reader, lines};
 use crate::flights::broker::{Broker, Kind};
 use crate::flights::clients::Target;
+use crate::flights::deadline::{Deadline, POLL_INTERVAL, pause};
 use crate::flights::input::{Flights, PARTITIONS};
 use crate::flights::supervisor::Supervisor;
-use crate::flights::wall::{Deadline, LOOK_EVERY, pause};
 use crate::gatewayproc::binary;
 use crate::groups::member::CONSUMER_TIMING;
 use crate::hosts::Hosts;
@@ -30,16 +30,16 @@ use crate::servers::Product;
 const INPUT: &str = "flights";
 /// Records of one batch of the input.
 const CHUNK: usize = 500;
-/// How long a run may take for every so many records, begun.
+/// The time limit for every `LIMIT_RECORDS` records, rounded up.
 const LIMIT: Duration = Duration::from_mins(8);
 const LIMIT_RECORDS: usize = 20_000;
-/// A kill comes up to this long after what triggers it.
+/// Maximum delay between a kill's trigger and the kill.
 const KILL_DELAY_US_MAX: u64 = 20_000;
 
-/// What is moved, and what befalls it.
+/// The workload and its faults.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
-    /// Who moves it.
+    /// The clients that copy the records.
     pub clients: &'static [Client],
     /// Records, over all partitions.
     pub records: usize,
@@ -52,7 +52,7 @@ pub struct Scenario {
     /// Decides the moments.
     pub seed: u64,
     /// Spreads the input over this time. With zero, all of it is there from the start.
-    pub lasting: Duration,
+    pub input_duration: Duration,
     /// The server that keeps the records, if it is not the embedded store.
     pub store: Option<Product>,
     /// The clients share one group with the consumer protocol, and one output.
@@ -93,23 +93,23 @@ impl Scenario {
     }
 }
 
-/// What a good run did.
+/// The result of a successful run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// Transactions that each saw committed, and aborted, and lives that it ended by itself.
+    /// Per client: its name, committed transactions, aborted transactions and exits on its own.
     pub clients: Vec<(&'static str, usize, usize, usize)>,
 }
 
 /// Runs a scenario with its files in `dir`.
 ///
 /// # Errors
-/// If a runtime is missing, a client or the broker gives up, or what came out is not what went in.
+/// If a runtime is missing, a client or the broker fails, or the output differs from the input.
 pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report> {
     let flights = Flights::load(&cache_dir())?;
     let values: Vec<&[u8]> = flights.values().take(scenario.records).collect();
     ensure!(values.len() == scenario.records, "so many flights");
     let version = scenario.version.to_string();
-    // The records of a batch here are of 2023.
+    // The batches have timestamps from 2023, so retention is disabled.
     let mut settings = vec![
         ("group.initial.rebalance.delay.ms", "100"),
         ("log.retention.ms", "-1"),
@@ -122,12 +122,12 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
         settings.extend(cleanup::SETTINGS);
     }
     let released = |commit| cache_dir().join(format!("released/fencepost-{commit}"));
-    let made_of = (
+    let deployment = (
         scenario.store,
         scenario.release.map(released),
         scenario.hosts,
     );
-    let broker = Broker::start_on(kind, made_of, dir, &settings)?;
+    let broker = Broker::start_on(kind, deployment, dir, &settings)?;
     // Faults of hosts last as long as leases and TCP timeouts do.
     let least = if scenario.hosts.is_some() { 2 } else { 1 };
     let limits = u32::try_from(scenario.records.div_ceil(LIMIT_RECORDS).max(least))?;
@@ -141,11 +141,11 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
         feeds: Vec::new(),
         cleanup: Cleanup::default(),
         rng: fastrand::Rng::with_seed(scenario.seed),
-        deadline: Deadline::after(LIMIT * limits + scenario.lasting),
+        deadline: Deadline::after(LIMIT * limits + scenario.input_duration),
         dir,
     };
     run.prepare(&values)?;
-    if !scenario.lasting.is_zero() {
+    if !scenario.input_duration.is_zero() {
         run.feed(&values)?;
     }
     run.play()?;
@@ -158,7 +158,7 @@ struct Run<'a> {
     supervisor: Supervisor,
     ends: [i64; PARTITIONS],
     pipes: Vec<Pipe>,
-    /// Who reads each output from before its first record.
+    /// One consumer per output topic, started before its first record.
     readers: Vec<Reader>,
     feeds: Vec<Feed>,
     cleanup: Cleanup,
@@ -179,20 +179,21 @@ impl Run<'_> {
     fn prepare(&mut self, values: &[&[u8]]) -> anyhow::Result<()> {
         let address = self.broker.address();
         let partitions = i32::try_from(PARTITIONS)?;
-        let (scenario, lasting, ends) = (self.scenario, self.scenario.lasting, &mut self.ends);
+        let (scenario, input_duration, ends) =
+            (self.scenario, self.scenario.input_duration, &mut self.ends);
         let client = self.supervisor.runtime.block_on(async {
             let mut client = RawClient::connect(address).await?;
             ops::create_topic(&mut client, INPUT, partitions, &[]).await?;
             for one in scenario.groups() {
                 ops::create_topic(&mut client, &scenario.output(*one), partitions, &[]).await?;
-                if lasting.is_zero() {
+                if input_duration.is_zero() {
                     group::await_coordinator(&mut client, scenario.group(*one)).await?;
                 }
             }
             if scenario.hosts.is_some() {
                 cleanup::create_topics(&mut client).await?;
             }
-            if !lasting.is_zero() {
+            if !input_duration.is_zero() {
                 *ends = [i64::MAX; PARTITIONS];
                 return Ok(client);
             }
@@ -204,8 +205,8 @@ impl Run<'_> {
                     ..BatchSpec::default()
                 };
                 let index = i32::try_from(partition)?;
-                let answer = ops::produce(&mut client, INPUT, index, spec.build()).await?;
-                ops::check(answer.error_code, "Produce")?;
+                let response = ops::produce(&mut client, INPUT, index, spec.build()).await?;
+                ops::check(response.error_code, "Produce")?;
                 ends[partition] += i64::try_from(chunk.len())?;
             }
             anyhow::Ok(client)
@@ -216,14 +217,14 @@ impl Run<'_> {
             self.readers.push(reader);
         }
         for client in scenario.clients {
-            let way = self.way(*client);
-            self.pipes.push(Pipe::start(*client, &way, PARTITIONS)?);
+            let config = self.pipe_config(*client);
+            self.pipes.push(Pipe::start(*client, &config, PARTITIONS)?);
         }
         Ok(())
     }
 
-    fn way(&self, client: Client) -> Way {
-        Way {
+    fn pipe_config(&self, client: Client) -> PipeConfig {
+        PipeConfig {
             broker: self.broker.address(),
             input: INPUT,
             group: self.scenario.group(client),
@@ -243,9 +244,15 @@ impl Run<'_> {
             topics.extend(cleanup::TOPICS.map(|topic| (topic, cleanup::KEYS)));
             limit = self.scenario.share(0, 2);
         }
-        let (broker, lasting) = (self.broker.address(), self.scenario.lasting);
+        let (broker, input_duration) = (self.broker.address(), self.scenario.input_duration);
         for (topic, keys) in topics {
-            let feed = Feed::start(Target { broker, topic }, values, keys, lasting, self.dir)?;
+            let feed = Feed::start(
+                Target { broker, topic },
+                values,
+                keys,
+                input_duration,
+                self.dir,
+            )?;
             self.feeds.push(feed);
         }
         self.allow(limit);
@@ -288,15 +295,15 @@ impl Run<'_> {
             let done: i64 = committed.map(|offset| (*offset).max(0)).sum();
             let done = usize::try_from(done)?;
             if let Some((_, event)) = events.next_if(|(at, _)| *at <= done) {
-                self.happen(event)?;
+                self.apply(event)?;
             } else if done == all {
                 return Ok(());
             } else {
-                pause(LOOK_EVERY * 10);
+                pause(POLL_INTERVAL * 10);
             }
             for index in 0..self.pipes.len() {
-                let way = self.way(self.pipes[index].client);
-                self.pipes[index].tend(&way, self.scenario.broker_kills)?;
+                let config = self.pipe_config(self.pipes[index].client);
+                self.pipes[index].restart_if_exited(&config, self.scenario.broker_kills)?;
             }
             for reader in &mut self.readers {
                 reader.check()?;
@@ -310,7 +317,7 @@ impl Run<'_> {
         }
     }
 
-    fn happen(&mut self, event: Event) -> anyhow::Result<()> {
+    fn apply(&mut self, event: Event) -> anyhow::Result<()> {
         pause(Duration::from_micros(self.rng.u64(0..=KILL_DELAY_US_MAX)));
         match event {
             Event::KillBroker => {
@@ -321,8 +328,8 @@ impl Run<'_> {
             Event::Outage(hosts, number) => self.outage(hosts, number),
             Event::KillClient => {
                 let index = self.rng.usize(0..self.pipes.len());
-                let way = self.way(self.pipes[index].client);
-                self.pipes[index].kill(&way)
+                let config = self.pipe_config(self.pipes[index].client);
+                self.pipes[index].kill(&config)
             }
         }
     }
@@ -334,7 +341,7 @@ impl Run<'_> {
             self.supervisor.client = None;
             hosts.inject(number, self.broker.cluster()?)?;
         } else {
-            self.happen(Event::KillBroker)?;
+            self.apply(Event::KillBroker)?;
         }
         self.broker.cluster()?.await_balance()?;
         self.cleanup.await_progress(&self.broker)?;
@@ -342,7 +349,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Takes the committed offsets of all groups.
+    /// Fetches and checks the committed offsets of all groups.
     fn sample(&mut self) -> anyhow::Result<()> {
         for index in 0..self.pipes.len() {
             let name = self.scenario.group(self.pipes[index].client);
@@ -363,7 +370,7 @@ impl Run<'_> {
 
     fn finish(mut self, values: &[&[u8]]) -> anyhow::Result<Report> {
         if self.scenario.is_shared {
-            self.no_member_is_classic()?;
+            self.ensure_no_classic_member()?;
         }
         for pipe in &mut self.pipes {
             pipe.stop(self.deadline)?;
@@ -373,13 +380,13 @@ impl Run<'_> {
         let mut clients = Vec::new();
         for (pipe, reader) in self.pipes.iter().zip(&mut self.readers) {
             let name = pipe.client.name();
-            let came = committed(
+            let consumed = committed(
                 &self.broker,
                 &self.scenario.output(pipe.client),
                 "%p\t%o\t%k\t%s\n",
             )?;
-            let came = lines(&came)?;
-            let mut found: Vec<&[u8]> = came.iter().map(|line| line.value).collect();
+            let consumed = lines(&consumed)?;
+            let mut found: Vec<&[u8]> = consumed.iter().map(|line| line.value).collect();
             found.sort_unstable();
             let differs = expected.iter().zip(&found).find(|(a, b)| a != b);
             ensure!(
@@ -389,13 +396,13 @@ impl Run<'_> {
                 found.len(),
                 differs.map(|(a, b)| (String::from_utf8_lossy(a), String::from_utf8_lossy(b)))
             );
-            // Nothing that is gone again, nothing twice: what it saw is what there is.
-            reader.saw(came, self.deadline)?;
+            // The concurrent reader must have consumed exactly the final records, once each.
+            reader.verify(consumed, self.deadline)?;
         }
         for pipe in &self.pipes {
             let name = pipe.client.name();
-            let (committed, aborted) = said(self.dir, name)?;
-            clients.push((name, committed, aborted, pipe.ended));
+            let (committed, aborted) = reported_outcomes(self.dir, name)?;
+            clients.push((name, committed, aborted, pipe.exits));
         }
         if self.scenario.hosts.is_some() {
             for feed in &mut self.feeds {
@@ -405,7 +412,7 @@ impl Run<'_> {
             self.broker.cluster()?.ensure_no_corruption()?;
         }
         if self.broker.kind() == Kind::Cluster {
-            self.every_transaction_ends()?;
+            self.await_transactions_ended()?;
         } else {
             self.broker.kill()?;
         }
@@ -413,7 +420,7 @@ impl Run<'_> {
     }
 
     /// A client may fall back to the classic protocol without saying so.
-    fn no_member_is_classic(&mut self) -> anyhow::Result<()> {
+    fn ensure_no_classic_member(&mut self) -> anyhow::Result<()> {
         let client = self.supervisor.client.as_mut().context("a connection")?;
         let request =
             ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId("shared".into())]);
@@ -428,7 +435,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn every_transaction_ends(&self) -> anyhow::Result<()> {
+    fn await_transactions_ended(&self) -> anyhow::Result<()> {
         loop {
             let mut list = Command::new(binary()?);
             let listed = list.args(["txn", "list", "-b", &self.broker.address().to_string()]);
@@ -439,12 +446,12 @@ impl Run<'_> {
             }
             self.deadline
                 .check(&format!("the end of every transaction: {listed}"))?;
-            pause(LOOK_EVERY * 100);
+            pause(POLL_INTERVAL * 100);
         }
     }
 }
 
-/// Every record that a read_committed consumer gets of a topic, as `format` of kcat has it.
+/// Every record that a read_committed consumer gets from a topic, in kcat's `format`.
 ///
 /// # Errors
 /// If kcat is missing, or fails.
@@ -464,8 +471,8 @@ pub fn committed(broker: &Broker, topic: &str, format: &str) -> anyhow::Result<V
     Ok(output.stdout)
 }
 
-/// Transactions that the lives of a client said were committed, and aborted.
-fn said(dir: &Path, name: &str) -> anyhow::Result<(usize, usize)> {
+/// The committed and aborted transactions that a client reported, across its restarts.
+fn reported_outcomes(dir: &Path, name: &str) -> anyhow::Result<(usize, usize)> {
     let (mut committed, mut aborted) = (0, 0);
     for number in 0.. {
         let path = dir.join(format!("{name}-{number}.out"));

@@ -8,11 +8,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 /// Length of a batch's header: everything before its first record, in bytes.
 pub const HEADER_LEN: usize = 61;
-/// Where the CRC lies; it covers all bytes from [`CRC_FROM`] to the end.
+/// Offset of the CRC, which covers all bytes from [`CRC_FROM`] to the end.
 pub const CRC_AT: usize = 17;
 /// Where the bytes that the CRC covers begin (the attributes).
 pub const CRC_FROM: usize = 21;
-/// Where the producer id lies (i64), followed by the epoch (i16) and the base sequence (i32).
+/// Offset of the producer ID (i64), followed by the epoch (i16) and the base sequence (i32).
 pub const PRODUCER_ID_AT: usize = 43;
 
 /// One record: key and value, no headers.
@@ -65,7 +65,7 @@ impl Default for BatchSpec {
 }
 
 impl BatchSpec {
-    /// The batch as it goes into a Produce request, with base offset 0 and a true CRC.
+    /// The batch as it goes into a Produce request, with base offset 0 and a valid CRC.
     pub fn build(&self) -> Bytes {
         let mut batch = BytesMut::with_capacity(HEADER_LEN + self.records.len() * 64);
         let count = i32::try_from(self.records.len()).unwrap_or(i32::MAX);
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_crates_decoder_reads_back_what_was_built() {
+    fn built_batch_is_decoded_by_kafka_protocol() {
         let spec = BatchSpec {
             producer_id: 7,
             producer_epoch: 3,

@@ -1,4 +1,4 @@
-//! Requests to frames and frames to responses, with the header version that each API asks for.
+//! Encodes requests and decodes responses, with the header version that each API requires.
 
 use anyhow::{Context, Result, bail};
 use bytes::{BufMut, Bytes, BytesMut};

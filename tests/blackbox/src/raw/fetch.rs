@@ -1,4 +1,4 @@
-//! Fetch at one version, and the batches in its answers.
+//! Fetch at one version, and the batches in its responses.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -12,18 +12,18 @@ use super::ops::topic_name;
 /// Version of Fetch for [`request`].
 pub const FETCH_VERSION: i16 = 12;
 
-/// What a Fetch answered for one partition.
+/// The Fetch response for one partition.
 #[derive(Debug, Clone)]
 pub struct Fetched {
-    /// Which.
+    /// The partition index.
     pub partition: i32,
-    /// 0, or why there is nothing.
+    /// The partition's error code.
     pub error_code: i16,
-    /// Offset behind what may be seen.
+    /// The high watermark.
     pub high_watermark: i64,
-    /// First offset, -1 where it was not told.
+    /// The log start offset, or -1 if the response has none.
     pub log_start_offset: i64,
-    /// Whole batches, one behind the other.
+    /// Whole batches, concatenated.
     pub records: Bytes,
 }
 
@@ -36,16 +36,16 @@ pub struct Stored {
     pub last: i64,
     /// Timestamp of its first record, ms.
     pub timestamp_ms: i64,
-    /// The CRC that it carries, which is that of its bytes.
+    /// Its CRC, which has been verified.
     pub crc: u32,
     /// Whether it is a marker.
     pub control: bool,
-    /// All of it.
+    /// The whole batch.
     pub bytes: Bytes,
 }
 
-/// A full Fetch without session: partitions with their offsets. It waits at most `max_wait_ms` for
-/// the first byte, and asks for `max_bytes` of each partition.
+/// A full Fetch without a session, for (partition, offset) pairs. It waits at most `max_wait_ms`
+/// for the first byte, and requests up to `max_bytes` per partition.
 pub fn request(
     topic: &str,
     partitions: &[(i32, i64)],
@@ -74,7 +74,7 @@ pub fn request(
         .with_topics(vec![topic])
 }
 
-/// Sends [`request`]; every partition's answer, in order.
+/// Sends [`request`] and returns each partition's response, in order.
 pub async fn fetch(
     client: &mut RawClient,
     topic: &str,
@@ -89,20 +89,20 @@ pub async fn fetch(
         "Fetch {topic}: {}",
         response.error_code
     );
-    let answers = response.responses.into_iter();
-    let answers = answers.flat_map(|topic| topic.partitions);
-    let answers = answers.map(|answer| Fetched {
-        partition: answer.partition_index,
-        error_code: answer.error_code,
-        high_watermark: answer.high_watermark,
-        log_start_offset: answer.log_start_offset,
-        records: answer.records.unwrap_or_default(),
+    let results = response.responses.into_iter();
+    let results = results.flat_map(|topic| topic.partitions);
+    let results = results.map(|result| Fetched {
+        partition: result.partition_index,
+        error_code: result.error_code,
+        high_watermark: result.high_watermark,
+        log_start_offset: result.log_start_offset,
+        records: result.records.unwrap_or_default(),
     });
-    Ok(answers.collect())
+    Ok(results.collect())
 }
 
-/// The batches of an answer, each with its CRC checked. A part of one at the end is an error: the
-/// brokers of the suites send whole ones.
+/// Splits fetched records into batches and checks their CRCs. A truncated last batch is an error,
+/// because the brokers under test send whole ones.
 pub fn batches(records: &Bytes) -> Result<Vec<Stored>> {
     let mut found = Vec::new();
     let mut rest = records.clone();

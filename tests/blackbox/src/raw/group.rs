@@ -31,7 +31,7 @@ const HEARTBEAT_VERSION: i16 = 3;
 const FETCH_VERSION: i16 = 6;
 const MEMBER_ID_REQUIRED: i16 = 79;
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR.
-const COORDINATOR_MOVES: [i16; 3] = [14, 15, 16];
+const COORDINATOR_ERRORS: [i16; 3] = [14, 15, 16];
 
 fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
@@ -41,19 +41,19 @@ fn group_id(group: &str) -> GroupId {
     GroupId(text(group))
 }
 
-/// Awaits that the group has a coordinator that knows its members and offsets: Apache Kafka makes
-/// the topic behind it when it is first asked. At most 600 times, 100 ms apart.
+/// Waits until the group's coordinator has loaded. Apache Kafka creates `__consumer_offsets` on the
+/// first request. Tries at most 600 times, 100 ms apart.
 pub async fn await_coordinator(client: &mut RawClient, group: &str) -> Result<()> {
-    let mut pace = tokio::time::interval(Duration::from_millis(100));
+    let mut ticker = tokio::time::interval(Duration::from_millis(100));
     let mut last = 0;
     for _ in 0..600 {
-        pace.tick().await;
+        ticker.tick().await;
         let request = FindCoordinatorRequest::default().with_key(text(group));
         last = client.call(&request, 2).await?.error_code;
         if last == 0 {
             last = heartbeat(client, group, "nobody", 0).await?;
         }
-        if !COORDINATOR_MOVES.contains(&last) {
+        if !COORDINATOR_ERRORS.contains(&last) {
             let request = OffsetFetchRequest::default()
                 .with_group_id(group_id(group))
                 .with_topics(None);
@@ -66,7 +66,7 @@ pub async fn await_coordinator(client: &mut RawClient, group: &str) -> Result<()
     bail!("no coordinator for {group}: {last}")
 }
 
-/// What a consumer of `topic` sends when it joins.
+/// The encoded subscription of a consumer of `topic`.
 pub fn subscription(topic: &str) -> Result<Bytes> {
     let subscription = ConsumerProtocolSubscription::default().with_topics(vec![text(topic)]);
     let mut bytes = BytesMut::new();
@@ -75,7 +75,7 @@ pub fn subscription(topic: &str) -> Result<Bytes> {
     Ok(bytes.freeze())
 }
 
-/// What a leader gives to a consumer of `topic`.
+/// The encoded assignment of `partitions` of `topic`.
 pub fn assignment(topic: &str, partitions: &[i32]) -> Result<Bytes> {
     let topic = TopicPartition::default()
         .with_topic(topic_name(topic))
@@ -107,7 +107,7 @@ pub fn join_request(
         .with_protocols(vec![protocol]))
 }
 
-/// Joins; a newcomer (empty `member`) is told its id first and then joins with it.
+/// Joins. A new member (empty `member`) gets MEMBER_ID_REQUIRED (79) and retries with its new ID.
 pub async fn join(
     client: &mut RawClient,
     group: &str,
@@ -116,15 +116,15 @@ pub async fn join(
     timeout_ms: i32,
 ) -> Result<JoinGroupResponse> {
     let request = join_request(group, member, topic, timeout_ms)?;
-    let answer = client.call(&request, JOIN_VERSION).await?;
-    if answer.error_code != MEMBER_ID_REQUIRED {
-        return Ok(answer);
+    let response = client.call(&request, JOIN_VERSION).await?;
+    if response.error_code != MEMBER_ID_REQUIRED {
+        return Ok(response);
     }
-    let request = request.with_member_id(answer.member_id);
+    let request = request.with_member_id(response.member_id);
     client.call(&request, JOIN_VERSION).await
 }
 
-/// Awaits the own assignment; a leader gives one to each member.
+/// Sends SyncGroup and waits for the member's assignment. The leader passes all `assignments`.
 pub async fn sync(
     client: &mut RawClient,
     group: &str,
@@ -169,8 +169,8 @@ pub async fn leave(client: &mut RawClient, group: &str, member: &str) -> Result<
     let request = LeaveGroupRequest::default()
         .with_group_id(group_id(group))
         .with_members(vec![identity]);
-    let answer = client.call(&request, LEAVE_VERSION).await?;
-    check(answer.error_code, "LeaveGroup")
+    let response = client.call(&request, LEAVE_VERSION).await?;
+    check(response.error_code, "LeaveGroup")
 }
 
 /// An OffsetCommit for [`COMMIT_VERSION`]: of a member's generation, or of a simple consumer,
@@ -198,7 +198,7 @@ pub fn commit_request(
         .with_topics(vec![topic])
 }
 
-/// Commits offsets; an error if one is refused.
+/// Commits offsets, and fails if any is rejected.
 pub async fn commit(
     client: &mut RawClient,
     group: &str,
@@ -207,8 +207,8 @@ pub async fn commit(
     offsets: &[(i32, i64)],
 ) -> Result<()> {
     let request = commit_request(group, member, topic, offsets);
-    let answer = client.call(&request, COMMIT_VERSION).await?;
-    let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    let response = client.call(&request, COMMIT_VERSION).await?;
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let mut count = 0;
     for partition in partitions {
         check(partition.error_code, "OffsetCommit")?;
@@ -225,16 +225,16 @@ pub async fn committed(
     topic: &str,
     partitions: i32,
 ) -> Result<Vec<i64>> {
-    let asked = OffsetFetchRequestTopic::default()
+    let requested = OffsetFetchRequestTopic::default()
         .with_name(topic_name(topic))
         .with_partition_indexes((0..partitions).collect());
     let request = OffsetFetchRequest::default()
         .with_group_id(group_id(group))
-        .with_topics(Some(vec![asked]));
-    let answer = client.call(&request, FETCH_VERSION).await?;
-    check(answer.error_code, "OffsetFetch")?;
+        .with_topics(Some(vec![requested]));
+    let response = client.call(&request, FETCH_VERSION).await?;
+    check(response.error_code, "OffsetFetch")?;
     let mut offsets = vec![None; usize::try_from(partitions)?];
-    for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+    for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
         check(partition.error_code, "OffsetFetch of a partition")?;
         let index = usize::try_from(partition.partition_index)?;
         let slot = offsets.get_mut(index).context("a foreign partition")?;

@@ -1,9 +1,9 @@
-//! A Kafka client with no opinions: it sends what it is told, at the version it is told, and
-//! returns what comes back. It retries nothing, follows no metadata and hides no error code, so a
-//! suite can pipeline, reorder, lie, or send bytes that no real client would.
+//! A minimal Kafka client: it sends the given request at the given version and returns the
+//! response. It does not retry, follow metadata or hide error codes, so a test can pipeline,
+//! reorder, or send bytes that no real client would.
 //!
-//! Bounds: a response longer than [`RESPONSE_LEN_MAX`] is an error, and no wait is longer than the
-//! client's `patience` (two minutes unless set).
+//! A response longer than [`RESPONSE_LEN_MAX`] is an error, and every wait has a timeout (two
+//! minutes by default).
 
 pub mod batch;
 mod codec;
@@ -28,7 +28,7 @@ pub use codec::{CLIENT_ID, decode_response, encode_request};
 /// Longest response body that a client accepts, in bytes.
 pub const RESPONSE_LEN_MAX: usize = 256 * 1024 * 1024;
 
-const PATIENCE: Duration = Duration::from_mins(2);
+const DEFAULT_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// One connection. Requests may be pipelined: any number of [`RawClient::send`] before the matching
 /// [`RawClient::receive`], in the same order.
@@ -43,7 +43,7 @@ pub struct RawClient {
 pub struct RawWriter {
     stream: OwnedWriteHalf,
     next_correlation_id: i32,
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// The receiving half of a connection.
@@ -51,51 +51,51 @@ pub struct RawWriter {
 pub struct RawReader {
     stream: OwnedReadHalf,
     buffer: BytesMut,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl RawClient {
     /// Connects, with Nagle's algorithm off.
     pub async fn connect(address: impl ToSocketAddrs) -> Result<Self> {
-        let stream = timeout(PATIENCE, TcpStream::connect(address))
+        let stream = timeout(DEFAULT_TIMEOUT, TcpStream::connect(address))
             .await
             .context("no connection in time")?
             .context("connect")?;
-        Self::over(stream)
+        Self::from_stream(stream)
     }
 
     /// The same over a connection that the caller has made.
-    pub fn over(stream: TcpStream) -> Result<Self> {
+    pub fn from_stream(stream: TcpStream) -> Result<Self> {
         stream.set_nodelay(true)?;
         let (read, write) = stream.into_split();
         Ok(Self {
             writer: RawWriter {
                 stream: write,
                 next_correlation_id: 1,
-                patience: PATIENCE,
+                timeout: DEFAULT_TIMEOUT,
             },
             reader: RawReader {
                 stream: read,
                 buffer: BytesMut::new(),
-                patience: PATIENCE,
+                timeout: DEFAULT_TIMEOUT,
             },
         })
     }
 
     /// Bounds every later wait on this connection by `patience`.
     #[must_use]
-    pub fn with_patience(mut self, patience: Duration) -> Self {
-        self.writer.patience = patience;
-        self.reader.patience = patience;
+    pub fn with_timeout(mut self, limit: Duration) -> Self {
+        self.writer.timeout = limit;
+        self.reader.timeout = limit;
         self
     }
 
-    /// Sends one request and awaits its response; an answer to another request is an error.
+    /// Sends one request and awaits its response. A different correlation ID is an error.
     pub async fn call<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response> {
         let sent = self.send(request, version).await?;
-        let (answered, response) = self.receive::<R>(version).await?;
-        if sent != answered {
-            bail!("sent correlation id {sent}, got the answer to {answered}");
+        let (received, response) = self.receive::<R>(version).await?;
+        if sent != received {
+            bail!("sent correlation id {sent}, got the answer to {received}");
         }
         Ok(response)
     }
@@ -126,17 +126,17 @@ impl RawClient {
         self.reader.receive_frame().await
     }
 
-    /// Whether nothing arrives for `quiet`, which is how "no answer" is observed.
+    /// Whether nothing arrives for `quiet`. Tests use it to check that no response is sent.
     pub async fn is_silent_for(&mut self, quiet: Duration) -> bool {
         self.reader.is_silent_for(quiet).await
     }
 
-    /// Ends the sending direction only: the peer reads an end of stream, answers can still arrive.
+    /// Shuts down the write half. The peer reads end of stream, and responses can still arrive.
     pub async fn shutdown_write(&mut self) -> Result<()> {
         self.writer.stream.shutdown().await.context("shutdown")
     }
 
-    /// Resets the connection: what is under way in either direction is lost.
+    /// Resets the connection, discarding in-flight data in both directions.
     pub fn reset(self) -> Result<()> {
         let stream = self.reader.stream.reunite(self.writer.stream);
         stream?.set_zero_linger().context("linger")
@@ -169,7 +169,7 @@ impl RawWriter {
 
     /// Sends bytes as they are, with no length in front.
     pub async fn send_bytes(&mut self, bytes: &[u8]) -> Result<()> {
-        timeout(self.patience, self.stream.write_all(bytes))
+        timeout(self.timeout, self.stream.write_all(bytes))
             .await
             .context("the peer did not take the bytes in time")?
             .context("write")
@@ -187,15 +187,15 @@ impl RawReader {
     /// Awaits the next frame and returns its body; `None` when the peer closed the connection
     /// between two frames. A connection cut inside a frame is an error.
     pub async fn receive_frame(&mut self) -> Result<Option<Bytes>> {
-        let patience = self.patience;
-        timeout(patience, self.next_frame())
+        let limit = self.timeout;
+        timeout(limit, self.next_frame())
             .await
             .context("no answer in time")?
     }
 
     /// Whether nothing arrives for `quiet`.
     pub async fn is_silent_for(&mut self, quiet: Duration) -> bool {
-        // A read, because readiness may be left over from the answer before.
+        // Read instead of checking readiness, which may be stale from the previous response.
         let quiet_so_far = self.buffer.is_empty();
         let arrived = timeout(quiet, self.stream.read_buf(&mut self.buffer)).await;
         quiet_so_far && arrived.is_err()

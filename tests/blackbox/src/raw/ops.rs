@@ -104,19 +104,19 @@ pub async fn metadata(client: &mut RawClient, name: &str) -> Result<MetadataResp
     client.call(&request, 12).await
 }
 
-/// Awaits until the topic has `partitions` partitions, each with a leader that serves it. Apache
-/// Kafka answers CreateTopics before its metadata has the topic, and its metadata before the log
-/// is open, so this has to ask again; at most 1200 times, 50 ms apart. ListOffsets is the probe:
-/// it is answered by the leader's log and changes nothing.
+/// Waits until the topic has `partitions` partitions, each with a leader that serves it. Polls at
+/// most 1200 times, 50 ms apart, because Apache Kafka responds to CreateTopics before the topic is
+/// in its metadata, and lists it there before the log is open. ListOffsets is the probe, because it
+/// needs the leader's log and changes nothing.
 pub async fn await_topic(
     client: &mut RawClient,
     name: &str,
     partitions: i32,
 ) -> Result<MetadataResponse> {
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     let mut last = String::from("no leader for each partition");
     for _ in 0..1200 {
-        pace.tick().await;
+        ticker.tick().await;
         let response = metadata(client, name).await?;
         if response
             .topics
@@ -161,17 +161,17 @@ pub fn sole_leader(metadata: &MetadataResponse) -> Result<String> {
     Ok(format!("{}:{}", &*broker.host, broker.port))
 }
 
-/// A fresh producer id and epoch, without transactional id. Answers that ask for a retry are
-/// retried at most 600 times, 50 ms apart.
+/// A new producer ID and epoch, without a transactional ID. Retries retriable errors at most 600
+/// times, 50 ms apart.
 pub async fn init_producer_id(client: &mut RawClient) -> Result<(i64, i16)> {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
         .with_transaction_timeout_ms(60_000)
         .with_producer_id((-1).into())
         .with_producer_epoch(-1);
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..600 {
-        pace.tick().await;
+        ticker.tick().await;
         let response = client.call(&request, 4).await?;
         if ResponseError::try_from_code(response.error_code).is_some_and(|e| e.is_retriable()) {
             continue;
@@ -276,8 +276,8 @@ pub fn produce_request(name: &str, partition: i32, batch: Bytes) -> ProduceReque
         .with_topic_data(vec![topic])
 }
 
-/// Sends one batch to one partition (Produce v9, acks=all) and returns that partition's answer,
-/// whatever its error code is.
+/// Sends one batch to one partition (Produce v9, acks=all) and returns that partition's response
+/// without checking its error code.
 pub async fn produce(
     client: &mut RawClient,
     name: &str,

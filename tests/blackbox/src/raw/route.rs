@@ -9,7 +9,7 @@ use super::ops::{self, check};
 
 /// What a broker is responsible for.
 #[derive(Debug, Clone, Copy)]
-pub enum Duty<'a> {
+pub enum Role<'a> {
     /// Leading a partition of a topic.
     Partition(&'a str, i32),
     /// Coordinating a group.
@@ -19,12 +19,12 @@ pub enum Duty<'a> {
 }
 
 /// The id and the address of the responsible broker, according to the one at `bootstrap`.
-pub async fn find(bootstrap: &str, duty: Duty<'_>) -> Result<(usize, String)> {
+pub async fn find(bootstrap: &str, role: Role<'_>) -> Result<(usize, String)> {
     let mut client = RawClient::connect(bootstrap).await?;
-    let (key, key_type) = match duty {
-        Duty::Group(group) => (group, 0),
-        Duty::Txn(id) => (id, 1),
-        Duty::Partition(topic, index) => {
+    let (key, key_type) = match role {
+        Role::Group(group) => (group, 0),
+        Role::Txn(id) => (id, 1),
+        Role::Partition(topic, index) => {
             let metadata = ops::metadata(&mut client, topic).await?;
             let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
             let partition = partitions.find(|one| one.partition_index == index);
@@ -46,6 +46,6 @@ pub async fn find(bootstrap: &str, duty: Duty<'_>) -> Result<(usize, String)> {
 }
 
 /// Connects to the responsible broker.
-pub async fn connect(bootstrap: &str, duty: Duty<'_>) -> Result<RawClient> {
-    RawClient::connect(find(bootstrap, duty).await?.1).await
+pub async fn connect(bootstrap: &str, role: Role<'_>) -> Result<RawClient> {
+    RawClient::connect(find(bootstrap, role).await?.1).await
 }

@@ -1,4 +1,4 @@
-//! Requests of a transactional producer, at fixed versions of either dialect.
+//! Requests of a transactional producer, at fixed versions for either transaction protocol.
 
 use std::time::Duration;
 
@@ -23,20 +23,20 @@ pub const TRANSACTIONAL: i16 = 0x10;
 pub const INIT_VERSION: i16 = 4;
 /// Version of AddPartitionsToTxn for [`add_request`].
 pub const ADD_VERSION: i16 = 3;
-/// CONCURRENT_TRANSACTIONS: the transaction before is not finished.
+/// CONCURRENT_TRANSACTIONS: the previous transaction is still completing.
 pub const CONCURRENT: i16 = 51;
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, and
 /// CONCURRENT_TRANSACTIONS.
-const PASSES: [i16; 4] = [14, 15, 16, CONCURRENT];
-/// InitProducerId requests that [`begin_all`] has unanswered.
+const RETRIABLE: [i16; 4] = [14, 15, 16, CONCURRENT];
+/// Maximum number of InitProducerId requests that [`init_producer_ids`] has in flight.
 const WINDOW: usize = 64;
 
-/// What a client says of its transactions.
+/// The transaction protocol version that a client uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
-    /// Partitions are added by a request, the epoch stays (`transaction.version` 0 and 1).
+    /// AddPartitionsToTxn adds partitions, and the epoch is kept (`transaction.version` 0 and 1).
     V1,
-    /// Partitions are added by their first batch, the epoch grows (`transaction.version` 2).
+    /// Produce adds partitions, and EndTxn bumps the epoch (`transaction.version` 2).
     V2,
 }
 
@@ -62,7 +62,7 @@ fn id_of(id: &str) -> TransactionalId {
     TransactionalId(StrBytes::from_string(id.to_owned()))
 }
 
-/// An InitProducerId that claims nothing, for [`INIT_VERSION`].
+/// An InitProducerId without a current producer ID or epoch, for [`INIT_VERSION`].
 pub fn init_request(id: &str, timeout_ms: i32) -> InitProducerIdRequest {
     InitProducerIdRequest::default()
         .with_transactional_id(Some(id_of(id)))
@@ -102,13 +102,13 @@ pub fn end_request(id: &str, session: Session, commit: bool) -> EndTxnRequest {
         .with_committed(commit)
 }
 
-/// Awaits that transactional ids have a coordinator: Apache Kafka makes the topic behind it when
-/// it is first asked. At most 600 times, 100 ms apart.
+/// Waits until the transactional ID has a coordinator. Apache Kafka creates `__transaction_state`
+/// on the first request. Tries at most 600 times, 100 ms apart.
 pub async fn await_coordinator(client: &mut RawClient, id: &str) -> Result<()> {
-    let mut pace = tokio::time::interval(Duration::from_millis(100));
+    let mut ticker = tokio::time::interval(Duration::from_millis(100));
     let mut last = 0;
     for _ in 0..600 {
-        pace.tick().await;
+        ticker.tick().await;
         let request = FindCoordinatorRequest::default()
             .with_key(StrBytes::from_string(id.to_owned()))
             .with_key_type(1);
@@ -120,41 +120,41 @@ pub async fn await_coordinator(client: &mut RawClient, id: &str) -> Result<()> {
     bail!("no coordinator for {id}: {last}")
 }
 
-/// Sessions of ids, in their order. Answers that ask for a retry are retried at most 600 times,
-/// 50 ms apart.
-pub async fn begin_all(
+/// Sends InitProducerId for each ID and returns the sessions in order. Retries retriable errors at
+/// most 600 times, 50 ms apart.
+pub async fn init_producer_ids(
     client: &mut RawClient,
     ids: &[String],
     timeout_ms: i32,
 ) -> Result<Vec<Session>> {
     let mut sessions = vec![None; ids.len()];
     let mut left: Vec<usize> = (0..ids.len()).collect();
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..600 {
         if left.is_empty() {
             let sessions: Option<Vec<Session>> = sessions.into_iter().collect();
             return sessions.context("a session is missing");
         }
-        pace.tick().await;
-        let mut again = Vec::new();
+        ticker.tick().await;
+        let mut to_retry = Vec::new();
         let mut sent = 0;
-        for (answered, &index) in left.iter().enumerate() {
-            for &next in left.iter().skip(sent).take(answered + WINDOW - sent) {
+        for (received, &index) in left.iter().enumerate() {
+            for &next in left.iter().skip(sent).take(received + WINDOW - sent) {
                 let request = init_request(&ids[next], timeout_ms);
                 client.send(&request, INIT_VERSION).await?;
                 sent += 1;
             }
-            let (_, answer) = client
+            let (_, response) = client
                 .receive::<InitProducerIdRequest>(INIT_VERSION)
                 .await?;
-            if PASSES.contains(&answer.error_code) {
-                again.push(index);
+            if RETRIABLE.contains(&response.error_code) {
+                to_retry.push(index);
                 continue;
             }
-            check(answer.error_code, "InitProducerId")?;
-            sessions[index] = Some((answer.producer_id.0, answer.producer_epoch));
+            check(response.error_code, "InitProducerId")?;
+            sessions[index] = Some((response.producer_id.0, response.producer_epoch));
         }
-        left = again;
+        left = to_retry;
     }
     bail!("InitProducerId kept asking for a retry")
 }

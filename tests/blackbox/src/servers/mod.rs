@@ -25,7 +25,7 @@ pub const USER: &str = "tester";
 pub const PASSWORD: &str = "not-a-real-secret";
 const BUCKET: &str = "records";
 
-/// What a server is.
+/// The kind of server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Product {
     /// With TLS and a password.
@@ -37,7 +37,7 @@ pub enum Product {
 /// A server with its files, which is killed when dropped.
 #[derive(Debug)]
 pub struct Server {
-    /// What it is.
+    /// The kind of server.
     pub product: Product,
     process: Mutex<Option<Process>>,
     ip: Ipv4Addr,

@@ -75,8 +75,11 @@ impl Server {
             self.sql(&format!("SHOW {name}"))
                 .is_ok_and(|it| it == value)
         };
-        let (patience, pace) = (Duration::from_mins(1), Duration::from_millis(20));
-        ensure!(poll_until(patience, pace, applies), "{name} is not {value}");
+        let (timeout, interval) = (Duration::from_mins(1), Duration::from_millis(20));
+        ensure!(
+            poll_until(timeout, interval, applies),
+            "{name} is not {value}"
+        );
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 /// A request is complete after this much silence.
 const SILENCE: Duration = Duration::from_millis(300);
 
-/// What becomes of a request.
+/// The fault that is injected into a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// The server carries it out, and the client's connection is closed.
@@ -31,7 +31,7 @@ pub struct Proxy {
     /// Where it listens.
     pub port: u16,
     armed: Mutex<Option<(&'static [u8], Fault)>>,
-    struck: Notify,
+    triggered: Notify,
     released: Notify,
     delivered: Notify,
 }
@@ -58,9 +58,9 @@ impl Proxy {
         *self.armed.lock() = Some((text.as_bytes(), fault));
     }
 
-    /// Waits until that request has come.
-    pub async fn struck(&self) {
-        self.struck.notified().await;
+    /// Waits until the armed fault has been injected.
+    pub async fn triggered(&self) {
+        self.triggered.notified().await;
     }
 
     /// Lets it through, and waits for the server's response.
@@ -106,7 +106,7 @@ impl Proxy {
             server.read_buf(&mut response).await?;
         }
         let _kept = Some(client).filter(|_| fault == Fault::Stall);
-        self.struck.notify_one();
+        self.triggered.notify_one();
         self.released.notified().await;
         // The server may have closed the connection.
         if !late.is_empty() && server.write_all(late).await.is_ok() {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use serde_json::Value;
 
-use super::run::{Bench, installed};
+use super::run::{Harness, installed};
 use super::{Outcome, Suite};
 
 const LIMIT: Duration = Duration::from_mins(15);
@@ -18,9 +18,9 @@ pub const SUITE: Suite = Suite {
     id: "franz-go",
     client: "franz-go",
     version: "1.22.3",
-    what: "TestGroupETL in package kgo",
+    description: "TestGroupETL in package kgo",
     settings: &["group.initial.rebalance.delay.ms=0"],
-    further: "The nine groups of the `848` tests must use the consumer protocol alone",
+    note: "The nine groups of the `848` tests must use the consumer protocol alone",
     tests: || {
         vec![
             "TestGroupETL",
@@ -38,22 +38,22 @@ pub const SUITE: Suite = Suite {
 
 fn run() -> anyhow::Result<Outcome> {
     let program = installed("clients/bin/kgo.test", "go")?;
-    let bench = Bench::start(SUITE.id, SUITE.settings)?;
+    let harness = Harness::start(SUITE.id, SUITE.settings)?;
     let mut command = Command::new(program);
     command.args(["-test.run", "^TestGroupETL$", "-test.v", "-test.count=1"]);
-    command.env("KGO_SEEDS", bench.gateway.address());
+    command.env("KGO_SEEDS", harness.gateway.address());
     command.env("KGO_TEST_RF", "1").env("KGO_LOG_LEVEL", "none");
     command.env("KGO_TEST_RECORDS", "20000");
     command.env("KGO_TEST_MAX_TOPIC_PARTS", "7");
-    let ended = bench.execute("kgo", command, LIMIT)?;
+    let ended = harness.execute("kgo", command, LIMIT)?;
     let mut outcome = read(&ended.out);
     if ended.is_success() {
-        let groups = consumer_groups(&bench.gateway.log()?);
+        let groups = consumer_groups(&harness.gateway.log()?);
         ensure!(
             groups == 9,
             "{groups} groups used the consumer protocol alone"
         );
-        // Each variant that is left out is known by name: fewer would be a variant that is gone.
+        // Fewer skipped variants than are listed would mean that one no longer exists.
         ensure!(
             outcome.skipped.len() == SUITE.skipped.len(),
             "{} variants were skipped, but {} are listed as skipped",
@@ -65,7 +65,7 @@ fn run() -> anyhow::Result<Outcome> {
             .failed
             .insert("TestGroupETL".to_owned(), ended.tail());
     }
-    bench.end(outcome)
+    harness.end(outcome)
 }
 
 /// How many groups had only members with the consumer protocol. franz-go falls back to the classic
@@ -85,7 +85,7 @@ fn consumer_groups(log: &str) -> usize {
     (&with_reason("a member joined") - &with_reason("a new member joined")).len()
 }
 
-/// What `go test -v` says of each test: lines such as `--- PASS: NAME (1.00s)`.
+/// Parses the output of `go test -v`: lines such as `--- PASS: NAME (1.00s)`.
 fn read(text: &str) -> Outcome {
     let mut outcome = Outcome::default();
     for line in text.lines() {
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lines_of_go_test_are_understood() {
+    fn go_test_output_is_parsed() {
         let text = "\
             === RUN   TestA\n--- FAIL: TestA (28.03s)\n\
             \x20   --- PASS: TestA/b/c (1.00s)\n\x20   --- SKIP: TestA/d (0.00s)\nFAIL\n";

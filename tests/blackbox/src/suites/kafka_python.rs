@@ -4,11 +4,11 @@
 use std::process::Command;
 use std::time::Duration;
 
-use super::run::{Bench, installed};
+use super::run::{Harness, installed};
 use super::{Outcome, Suite};
 
 const LIMIT: Duration = Duration::from_mins(15);
-/// How often a test that failed is tried alone.
+/// How often a failed test is retried on its own.
 const TRIES: usize = 2;
 
 /// The suite.
@@ -16,16 +16,16 @@ pub const SUITE: Suite = Suite {
     id: "kafka-python",
     client: "kafka-python",
     version: "3.0.12",
-    what: "producer, consumer and admin client integration tests",
+    description: "producer, consumer and admin client integration tests",
     settings: &[
         "num.partitions=4",
         "group.initial.rebalance.delay.ms=0",
         // Its consumers join with 3000.
         "group.min.session.timeout.ms=1000",
-        // Described as the administrator's, which it is where a broker is set up.
+        // Set explicitly, so that DescribeConfigs reports it as a static broker config.
         "advertised.listeners=PLAINTEXT://127.0.0.1:0",
     ],
-    further: "",
+    note: "",
     tests: || TESTS.to_vec(),
     skipped: SKIPPED,
     run,
@@ -113,36 +113,39 @@ fn run() -> anyhow::Result<Outcome> {
         "clients/suites-python/kafka-python/setup.cfg",
         "suites-python",
     )?;
-    let bench = Bench::start(SUITE.id, SUITE.settings)?;
+    let harness = Harness::start(SUITE.id, SUITE.settings)?;
     let modules = ["test_producer", "test_consumer", "test_admin"];
-    let mut what: Vec<String> = modules.into_iter().map(path).collect();
+    let mut args: Vec<String> = modules.into_iter().map(path).collect();
     for (name, why) in SKIPPED {
         if !why.starts_with("skips itself") {
-            what.extend(["--deselect".to_owned(), id(name)]);
+            args.extend(["--deselect".to_owned(), id(name)]);
         }
     }
-    let pytest = |name: &str, what: &[String]| {
+    let pytest = |name: &str, args: &[String]| {
         let mut command = Command::new(&python);
         command.current_dir(sources.with_file_name(""));
         command.args(["-m", "pytest", "-v", "-p", "no:cacheprovider"]);
-        command.args(["--timeout", "120"]).args(what);
-        command.env("KAFKA_URI", format!("kafka://{}", bench.gateway.address()));
-        // What the client infers from the versions that are served.
+        command.args(["--timeout", "120"]).args(args);
+        command.env(
+            "KAFKA_URI",
+            format!("kafka://{}", harness.gateway.address()),
+        );
+        // The version that the client infers from ApiVersions.
         command.env("KAFKA_VERSION", "4.1");
-        command.env("KAFKA_ROOT", bench.dir());
+        command.env("KAFKA_ROOT", harness.dir());
         command.env("PYTHONDONTWRITEBYTECODE", "1");
-        bench.execute(name, command, LIMIT)
+        harness.execute(name, command, LIMIT)
     };
-    let ended = pytest("pytest", &what)?;
+    let ended = pytest("pytest", &args)?;
     let mut outcome = read(&ended.out);
     if outcome.failed.is_empty() && !ended.is_success() {
         outcome.failed.insert("pytest".to_owned(), ended.tail());
     }
-    // A subscription between the client's first metadata request and its answer is not asked for:
-    // the test then waits in vain, whatever the broker does.
+    // The client has a race: it never requests metadata for a topic that is subscribed to while its
+    // first Metadata request is in flight. The test then times out on any broker, so it is retried.
     let failed = std::mem::take(&mut outcome.failed);
     for name in failed.into_keys() {
-        let mut said = ended.tail();
+        let mut output = ended.tail();
         for _ in 0..TRIES {
             let again = pytest("pytest-again", &[id(&name)])?;
             if read(&again.out).passed.contains(&name) {
@@ -150,13 +153,13 @@ fn run() -> anyhow::Result<Outcome> {
                 outcome.passed.insert(name.clone());
                 break;
             }
-            said = format!("{said}\n--- once more:\n{}", again.tail());
+            output = format!("{output}\n--- once more:\n{}", again.tail());
         }
         if !outcome.passed.contains(&name) {
-            outcome.failed.insert(name, said);
+            outcome.failed.insert(name, output);
         }
     }
-    bench.end(outcome)
+    harness.end(outcome)
 }
 
 /// A test as pytest names it.
@@ -171,7 +174,7 @@ fn path(module: &str) -> String {
     format!("test/integration/{module}_integration.py")
 }
 
-/// What pytest says of each test, line by line: `test/integration/FILE.py::NAME PASSED [ 3%]`.
+/// Parses pytest's output: lines such as `test/integration/FILE.py::NAME PASSED [ 3%]`.
 fn read(text: &str) -> Outcome {
     let mut outcome = Outcome::default();
     for line in text.lines() {
@@ -209,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lines_of_pytest_are_understood() {
+    fn pytest_output_is_parsed() {
         let text = "collecting ... collected 3 items\n\
                     test/integration/test_a_integration.py::test_b[gzip] PASSED [ 33%]\n\
                     test/integration/test_a_integration.py::test_c SKIPPED (Requires more) [ 66%]\n\

@@ -1,17 +1,17 @@
-//! librdkafka's own `test-runner`, with the sub-tests that are slow: it is never told to be quick,
-//! for then it leaves out most of them and still reports success.
+//! librdkafka's own `test-runner`, including the slow sub-tests. Its quick mode is never used,
+//! because that skips most of them and still reports success.
 
 use std::process::Command;
 use std::time::Duration;
 
-use super::run::{Bench, Ended, in_parallel, installed};
+use super::run::{Harness, ProgramOutput, in_parallel, installed};
 use super::{Outcome, Suite};
 
 /// Version in `scripts/setup-clients.sh`.
 const VERSION: &str = "2.15.1";
 const RUNNER: &str = "librdkafka-2.15.1/tests/test-runner";
-/// Tests at once; each has a gateway of its own, and most of them wait most of the time.
-const WIDTH: usize = 8;
+/// Concurrent tests. Each has its own gateway, and most are idle most of the time.
+const PARALLELISM: usize = 8;
 /// How long a test may take.
 const LIMIT: Duration = Duration::from_mins(15);
 
@@ -20,21 +20,21 @@ pub const SUITE: Suite = Suite {
     id: "librdkafka",
     client: "librdkafka",
     version: VERSION,
-    what: "test-runner: producers, consumers, groups, offsets, transactions, admin",
+    description: "test-runner: producers, consumers, groups, offsets, transactions, admin",
     settings: &["num.partitions=4", "group.initial.rebalance.delay.ms=0"],
-    further: "Test 0103 also uses `virtual.replicas=3`. Tests 0102, 0113 and 0118 use\n\
+    note: "Test 0103 also uses `virtual.replicas=3`. Tests 0102, 0113 and 0118 use\n\
               `group.initial.rebalance.delay.ms=3000`",
     tests: || CASES.iter().map(|case| case.name).collect(),
     skipped: SKIPPED,
-    run: || in_parallel(WIDTH, CASES, |case| run(case, "classic")),
+    run: || in_parallel(PARALLELISM, CASES, |case| run(case, "classic")),
 };
 
 /// The tests of consumers again, with `group.protocol=consumer`.
 pub const CONSUMER_SUITE: Suite = Suite {
     id: "librdkafka-consumer",
     client: "librdkafka with the consumer protocol",
-    what: "test-runner: consumers, groups, offsets, transactions",
-    further: "Each test must send ConsumerGroupHeartbeat and no JoinGroup",
+    description: "test-runner: consumers, groups, offsets, transactions",
+    note: "Each test must send ConsumerGroupHeartbeat and no JoinGroup",
     tests: || CONSUMER_CASES.iter().map(|case| case.name).collect(),
     skipped: &[
         (
@@ -50,7 +50,7 @@ pub const CONSUMER_SUITE: Suite = Suite {
             "is marked as local, and the runner leaves such tests out",
         ),
     ],
-    run: || in_parallel(WIDTH, CONSUMER_CASES, |case| run(case, "consumer")),
+    run: || in_parallel(PARALLELISM, CONSUMER_CASES, |case| run(case, "consumer")),
     ..SUITE
 };
 
@@ -232,9 +232,9 @@ const SKIPPED: &[(&str, &str)] = &[
 fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
     let runner = installed(RUNNER, "librdkafka")?;
     let settings = [SUITE.settings, case.settings].concat();
-    let bench = Bench::start(case.name, &settings)?;
-    let conf = bench.dir().join("test.conf");
-    let address = bench.gateway.address();
+    let harness = Harness::start(case.name, &settings)?;
+    let conf = harness.dir().join("test.conf");
+    let address = harness.gateway.address();
     let text = format!("metadata.broker.list={address}\ntest.timeout.multiplier=2\n");
     std::fs::write(&conf, text)?;
 
@@ -255,10 +255,10 @@ fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
     if !part.is_empty() {
         command.env("SUBTESTS", part);
     }
-    let ended = bench.execute("runner", command, LIMIT)?;
+    let ended = harness.execute("runner", command, LIMIT)?;
     let mut outcome = Outcome::default();
-    let fallback = bench.fallback()?.filter(|_| protocol == "consumer");
-    match complaint(case, number, &ended).or(fallback) {
+    let fallback = harness.fallback()?.filter(|_| protocol == "consumer");
+    match failure_reason(case, number, &ended).or(fallback) {
         None => {
             outcome.passed.insert(case.name.to_owned());
         }
@@ -267,11 +267,11 @@ fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
             outcome.failed.insert(case.name.to_owned(), output);
         }
     }
-    bench.end(outcome)
+    harness.end(outcome)
 }
 
-/// Why a run is no success. Local and mock variants are left out, and shown as such.
-fn complaint(case: &Case, number: &str, ended: &Ended) -> Option<String> {
+/// Why a run failed, if it did. Local and mock variants are skipped and reported as such.
+fn failure_reason(case: &Case, number: &str, ended: &ProgramOutput) -> Option<String> {
     if !ended.is_success() {
         return Some("failed".to_owned());
     }

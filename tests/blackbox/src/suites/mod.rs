@@ -1,7 +1,7 @@
-//! The test suites of the clients' own makers, unchanged, against a gateway of ours.
+//! The clients' own test suites, unmodified, against Fencepost.
 //!
-//! What must pass is listed by name, and so is what does not run, with the reason: a suite that
-//! runs fewer tests than are listed fails, and so does one that runs others.
+//! Tests that must pass are listed by name, and skipped tests with their reason. A suite fails if
+//! it runs fewer tests than are listed, or unlisted ones.
 //! `scripts/setup-clients.sh` installs the suites; `tests/blackbox/tests/clients/suites.rs` runs
 //! them; `docs/compatibility.md` shows the lists and the last results.
 
@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail};
 
-/// A suite: what of a client's tests must pass here.
+/// A client's test suite, with the tests that must pass.
 #[derive(Debug, Clone, Copy)]
 pub struct Suite {
     /// Its name in files.
@@ -30,14 +30,14 @@ pub struct Suite {
     /// The client's version.
     pub version: &'static str,
     /// Which tests of the client.
-    pub what: &'static str,
+    pub description: &'static str,
     /// Settings of the gateway that all of its tests share.
     pub settings: &'static [&'static str],
-    /// Further settings, for the page: where some tests want others.
-    pub further: &'static str,
+    /// A sentence for the compatibility page, such as the additional settings of some tests.
+    pub note: &'static str,
     /// Names of the tests that must pass.
     pub tests: fn() -> Vec<&'static str>,
-    /// Names of tests that are left out or leave themselves out, and why.
+    /// The tests that are excluded or skip themselves, with the reason.
     pub skipped: &'static [(&'static str, &'static str)],
     /// Runs it.
     pub run: fn() -> anyhow::Result<Outcome>,
@@ -55,19 +55,19 @@ pub const ALL: [Suite; 8] = [
     platformatic::SUITE,
 ];
 
-/// What the tests of a run did, by name.
+/// The results of a run, by test name.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Outcome {
     /// Passed.
     pub passed: BTreeSet<String>,
-    /// Left themselves out.
+    /// Skipped themselves.
     pub skipped: BTreeSet<String>,
-    /// Failed, with the end of what they printed.
+    /// Failed, with the tail of their output.
     pub failed: BTreeMap<String, String>,
 }
 
 impl Outcome {
-    /// Takes in the outcome of another part of the suite.
+    /// Merges the outcome of another part of the suite.
     pub(crate) fn add(&mut self, other: Self) {
         self.passed.extend(other.passed);
         self.skipped.extend(other.skipped);
@@ -76,14 +76,14 @@ impl Outcome {
 }
 
 impl Suite {
-    /// Runs the suite, keeps the result where the page finds it, and judges it.
+    /// Runs the suite and checks the outcome. A successful result is saved for the page.
     ///
     /// # Errors
-    /// If a runtime is missing, and whatever [`Suite::complaints`] says.
+    /// If a runtime is missing, or [`Suite::mismatches`] finds a mismatch.
     pub fn check(&self) -> anyhow::Result<Outcome> {
         let outcome = (self.run)().with_context(|| format!("{} {}", self.client, self.version))?;
-        let complaints = self.complaints(&outcome);
-        if complaints.is_empty() {
+        let mismatches = self.mismatches(&outcome);
+        if mismatches.is_empty() {
             results::write(self, &outcome)?;
             return Ok(outcome);
         }
@@ -91,36 +91,36 @@ impl Suite {
             "{} {}:\n{}",
             self.client,
             self.version,
-            complaints.join("\n")
+            mismatches.join("\n")
         );
     }
 
-    /// In what an outcome is not what is listed: tests that failed, that did not run, that skipped
-    /// themselves without being known for it, and that nobody listed.
-    pub fn complaints(&self, outcome: &Outcome) -> Vec<String> {
+    /// How an outcome differs from the lists: tests that failed, did not run, were skipped
+    /// unexpectedly, or are not listed.
+    pub fn mismatches(&self, outcome: &Outcome) -> Vec<String> {
         let listed: BTreeSet<&str> = (self.tests)().into_iter().collect();
         let known = |name: &str| self.skipped.iter().any(|(skipped, _)| *skipped == name);
-        let mut complaints = Vec::new();
+        let mut mismatches = Vec::new();
         for (name, output) in &outcome.failed {
-            complaints.push(format!("{name} failed:\n{output}"));
+            mismatches.push(format!("{name} failed:\n{output}"));
         }
         for name in &listed {
             let ran = outcome.passed.contains(*name) || outcome.failed.contains_key(*name);
             if !ran {
-                complaints.push(format!("{name} did not run"));
+                mismatches.push(format!("{name} did not run"));
             }
         }
         for name in &outcome.skipped {
             if !known(name) {
-                complaints.push(format!("{name} skipped itself, which no list expects"));
+                mismatches.push(format!("{name} skipped itself, which no list expects"));
             }
         }
         for name in &outcome.passed {
             if !listed.contains(name.as_str()) {
-                complaints.push(format!("{name} passed and is not listed"));
+                mismatches.push(format!("{name} passed and is not listed"));
             }
         }
-        complaints
+        mismatches
     }
 }
 
@@ -132,9 +132,9 @@ mod tests {
         id: "some",
         client: "some client",
         version: "1",
-        what: "everything",
+        description: "everything",
         settings: &[],
-        further: "",
+        note: "",
         tests: || vec!["one", "two"],
         skipped: &[("three", "there is no three")],
         run: || Ok(Outcome::default()),
@@ -145,23 +145,23 @@ mod tests {
     }
 
     #[test]
-    fn what_is_listed_has_to_run_and_to_pass() {
+    fn listed_tests_must_run_and_pass() {
         let good = Outcome {
             passed: names(&["one", "two"]),
             skipped: names(&["three"]),
             failed: BTreeMap::new(),
         };
-        assert_eq!(SUITE.complaints(&good), Vec::<String>::new());
+        assert_eq!(SUITE.mismatches(&good), Vec::<String>::new());
 
         let fewer = Outcome {
             passed: names(&["one"]),
             ..good.clone()
         };
-        assert_eq!(SUITE.complaints(&fewer), ["two did not run"]);
+        assert_eq!(SUITE.mismatches(&fewer), ["two did not run"]);
 
         let mut broken = fewer.clone();
         broken.failed.insert("two".to_owned(), "why".to_owned());
-        assert_eq!(SUITE.complaints(&broken), ["two failed:\nwhy"]);
+        assert_eq!(SUITE.mismatches(&broken), ["two failed:\nwhy"]);
 
         let skips = Outcome {
             passed: names(&["one"]),
@@ -172,13 +172,13 @@ mod tests {
             "two did not run",
             "two skipped itself, which no list expects",
         ];
-        assert_eq!(SUITE.complaints(&skips), expected);
+        assert_eq!(SUITE.mismatches(&skips), expected);
 
         let more = Outcome {
             passed: names(&["one", "two", "four"]),
             ..good
         };
-        assert_eq!(SUITE.complaints(&more), ["four passed and is not listed"]);
+        assert_eq!(SUITE.mismatches(&more), ["four passed and is not listed"]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::ALL;
 use super::results::Runs;
-use crate::oracle::apis::{KAFKA_APIS, LACKING};
+use crate::oracle::apis::{KAFKA_APIS, UNSUPPORTED};
 
 const HEAD: &str = "# Compatibility
 
@@ -25,8 +25,7 @@ The run fails if a listed test fails or does not run, or if a test is skipped un
 |---|---|---|---|---|---|
 ";
 
-/// Clients whose part in scenarios of ours is in every run too: client, where its version is set,
-/// and what it does.
+/// The clients of the crash scenarios: name, where its version is pinned, and its scenarios.
 const SCENARIOS: &[(&str, Pin, &str)] = &[
     (
         "Apache Kafka's Java clients and tools",
@@ -94,7 +93,7 @@ pub fn page(runs: &Runs) -> String {
         page.push('\n');
     };
     for suite in &ALL {
-        let (client, version, what) = (suite.client, suite.version, suite.what);
+        let (client, version, what) = (suite.client, suite.version, suite.description);
         match runs.get(suite.id) {
             Some(run) => line(format_args!(
                 "| {client} | {version} | {what} | {} | {} | {} |",
@@ -107,8 +106,8 @@ pub fn page(runs: &Runs) -> String {
         line(format_args!("\n### {} {}\n", suite.client, suite.version));
         let settings: Vec<String> = suite.settings.iter().map(|s| format!("`{s}`")).collect();
         line(format_args!("Broker settings: {}.\n", settings.join(", ")));
-        if !suite.further.is_empty() {
-            line(format_args!("{}.\n", suite.further));
+        if !suite.note.is_empty() {
+            line(format_args!("{}.\n", suite.note));
         }
         let tests: Vec<String> = (suite.tests)().iter().map(|t| format!("`{t}`")).collect();
         line(format_args!("Passing tests:\n{}.", tests.join(",\n")));
@@ -125,7 +124,7 @@ pub fn page(runs: &Runs) -> String {
          version.\n[protocol.md](protocol.md) lists the supported versions.\n\n\
          | Key | API | Versions in Kafka | Reason |\n|---|---|---|---|"
     ));
-    for (key, why) in LACKING {
+    for (key, why) in UNSUPPORTED {
         let (_, name, min, max) = KAFKA_APIS.iter().find(|(one, ..)| one == key).unwrap();
         line(format_args!("| {key} | {name} | {min}-{max} | {why} |"));
     }

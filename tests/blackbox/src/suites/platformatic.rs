@@ -4,7 +4,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use super::run::{Bench, installed};
+use super::run::{Harness, installed};
 use super::{Outcome, Suite};
 use crate::process::repository;
 
@@ -15,9 +15,9 @@ pub const SUITE: Suite = Suite {
     id: "platformatic",
     client: "@platformatic/kafka",
     version: "1.35.0",
-    what: "topic creation, a consumer group, committed and aborted transactions",
+    description: "topic creation, a consumer group, committed and aborted transactions",
     settings: &["group.initial.rebalance.delay.ms=0"],
-    further: "",
+    note: "",
     tests: || PARTS.to_vec(),
     skipped: &[],
     run,
@@ -28,12 +28,12 @@ const PARTS: [&str; 3] = ["topics", "group", "transactions"];
 fn run() -> anyhow::Result<Outcome> {
     let step = "platformatic";
     let package = installed("clients/platformatic/package.json", step)?;
-    let bench = Bench::start(SUITE.id, SUITE.settings)?;
+    let harness = Harness::start(SUITE.id, SUITE.settings)?;
     let mut command = Command::new("node");
     command.arg(repository().join("tests/clients/platformatic/smoke.mjs"));
     command.arg(package.parent().unwrap_or(&package));
-    command.arg(bench.gateway.address());
-    let ended = bench.execute("smoke", command, LIMIT)?;
+    command.arg(harness.gateway.address());
+    let ended = harness.execute("smoke", command, LIMIT)?;
     let mut outcome = Outcome::default();
     for part in PARTS {
         let passed = format!("PASS {part}");
@@ -46,5 +46,5 @@ fn run() -> anyhow::Result<Outcome> {
         let failed = failed.unwrap_or(&"its end");
         outcome.failed.insert((*failed).to_owned(), ended.tail());
     }
-    bench.end(outcome)
+    harness.end(outcome)
 }

@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 
-use super::run::{Bench, in_parallel, installed};
+use super::run::{Harness, in_parallel, installed};
 use super::{Outcome, Suite};
-use crate::flights::child::{Running, Streams};
-use crate::flights::wall::{Deadline, pause};
+use crate::flights::child::{ChildProcess, Streams};
+use crate::flights::deadline::{Deadline, pause};
 use crate::process::repository;
 use crate::raw::batch::{BatchSpec, Record};
 use crate::raw::{RawClient, ops};
@@ -25,68 +25,74 @@ const KILLS: usize = 2;
 /// Records of one batch.
 const CHUNK: usize = 500;
 const LIMIT: Duration = Duration::from_mins(12);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Records that a life writes before it is killed: more than the markers of what it finds.
-const AT_WORK: i64 = 100;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Records that the program writes before a kill: more than the markers that its startup causes.
+const RECORDS_BEFORE_KILL: i64 = 100;
 
 /// The suite.
 pub const SUITE: Suite = Suite {
     id: "quixstreams",
     client: "quixstreams",
     version: "3.28.1",
-    what: "stateful exactly-once aggregation of 20,000 records, killed twice",
+    description: "stateful exactly-once aggregation of 20,000 records, killed twice",
     settings: &["group.initial.rebalance.delay.ms=0", "log.retention.ms=-1"],
-    further: "",
-    tests: || WAYS.to_vec(),
+    note: "",
+    tests: || VARIANTS.to_vec(),
     skipped: &[],
-    run: || in_parallel(WAYS.len(), &WAYS, |way| run(way)),
+    run: || in_parallel(VARIANTS.len(), &VARIANTS, |variant| run(variant)),
 };
 
 /// How the transactional id is chosen.
-const WAYS: [&str; 2] = ["random transactional.id", "fixed transactional.id"];
+const VARIANTS: [&str; 2] = ["random transactional.id", "fixed transactional.id"];
 
-fn run(way: &str) -> anyhow::Result<Outcome> {
-    let bench = Bench::start(way, SUITE.settings)?;
+fn run(variant: &str) -> anyhow::Result<Outcome> {
+    let harness = Harness::start(variant, SUITE.settings)?;
     let mut outcome = Outcome::default();
-    match scenario(&bench, way) {
+    match scenario(&harness, variant) {
         Ok(()) => {
-            outcome.passed.insert(way.to_owned());
+            outcome.passed.insert(variant.to_owned());
         }
         Err(error) => {
-            outcome.failed.insert(way.to_owned(), format!("{error:#}"));
+            outcome
+                .failed
+                .insert(variant.to_owned(), format!("{error:#}"));
         }
     }
-    bench.end(outcome)
+    harness.end(outcome)
 }
 
 fn key(number: usize) -> String {
     format!("k{}", number % KEYS)
 }
 
-fn scenario(bench: &Bench, way: &str) -> anyhow::Result<()> {
-    let address = bench.gateway.address();
+fn scenario(harness: &Harness, variant: &str) -> anyhow::Result<()> {
+    let address = harness.gateway.address();
     feed(&address)?;
     let deadline = Deadline::after(LIMIT);
-    for life in 0..=KILLS {
-        let last = life == KILLS;
+    for attempt in 0..=KILLS {
+        let last = attempt == KILLS;
         let before = written(&address)?;
-        let mut program = start(bench.dir(), &address, way, life)?;
-        // A killed transaction holds back what comes behind it for ten seconds: that there is work
-        // going on shows in what is not committed yet.
+        let mut program = start(harness.dir(), &address, variant, attempt)?;
+        // The killed program's open transaction holds back the last stable offset for ten seconds,
+        // so progress is measured by the high watermark.
         loop {
             let done = if last {
                 output(&address, "read_committed")?.len() >= COUNT
             } else {
-                written(&address)? >= before + AT_WORK
+                written(&address)? >= before + RECORDS_BEFORE_KILL
             };
             if done {
                 break;
             }
-            ensure!(program.ended()?.is_none(), "it ended:\n{}", program.tail());
+            ensure!(
+                program.try_wait()?.is_none(),
+                "it ended:\n{}",
+                program.tail()
+            );
             deadline
-                .check(&format!("the goal of life {life}"))
+                .check(&format!("the goal of life {attempt}"))
                 .with_context(|| program.tail())?;
-            pause(LOOK_EVERY);
+            pause(POLL_INTERVAL);
         }
         program.kill()?;
         let values: BTreeSet<usize> = output(&address, "read_uncommitted")?
@@ -94,22 +100,22 @@ fn scenario(bench: &Bench, way: &str) -> anyhow::Result<()> {
             .map(|(_, tally)| tally.value)
             .collect();
         let left = COUNT - values.len();
-        ensure!(last || left > 0, "kill {life} interrupted nothing");
+        ensure!(last || left > 0, "kill {attempt} interrupted nothing");
     }
-    judge(&output(&address, "read_committed")?)
+    verify(&output(&address, "read_committed")?)
 }
 
-fn start(dir: &Path, address: &str, way: &str, life: usize) -> anyhow::Result<Running> {
+fn start(dir: &Path, address: &str, variant: &str, attempt: usize) -> anyhow::Result<ChildProcess> {
     let python = installed("clients/suites-python/venv/bin/python", "suites-python")?;
     let mut command = Command::new(python);
     command.arg(repository().join("tests/clients/python/quix.py"));
     command.args([address, "in", "out"]).arg(dir.join("state"));
-    if way.starts_with("fixed") {
+    if variant.starts_with("fixed") {
         command.arg("quix-0");
     }
-    let name = format!("quix-{life}");
+    let name = format!("quix-{attempt}");
     let out = dir.join(format!("{name}.out"));
-    Running::start(&name, command, Streams::Stored(out), dir)
+    ChildProcess::start(&name, command, Streams::StdoutToFile(out), dir)
 }
 
 /// Makes the topics and writes the integers, each key to one partition.
@@ -119,7 +125,7 @@ fn feed(address: &str) -> anyhow::Result<()> {
         .build()?;
     runtime.block_on(async {
         let mut client = RawClient::connect(address).await?;
-        // It makes the one of its state itself, which is compacted.
+        // The program creates its compacted changelog topic itself.
         for topic in ["in", "out"] {
             let partitions = i32::try_from(PARTITIONS)?;
             ops::create_topic(&mut client, topic, partitions, &[]).await?;
@@ -136,8 +142,8 @@ fn feed(address: &str) -> anyhow::Result<()> {
                     ..BatchSpec::default()
                 };
                 let index = i32::try_from(partition)?;
-                let answer = ops::produce(&mut client, "in", index, spec.build()).await?;
-                ops::check(answer.error_code, "Produce")?;
+                let response = ops::produce(&mut client, "in", index, spec.build()).await?;
+                ops::check(response.error_code, "Produce")?;
             }
         }
         Ok(())
@@ -186,8 +192,8 @@ struct Tally {
     sum: usize,
 }
 
-/// Every integer once, and each key counted and summed in order.
-fn judge(output: &[(String, Tally)]) -> anyhow::Result<()> {
+/// Checks that every integer appears once, and that each key's count and sum are correct.
+fn verify(output: &[(String, Tally)]) -> anyhow::Result<()> {
     let mut seen: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     let mut values = Vec::new();
     for (name, tally) in output {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{ALL, Outcome, Suite};
 use crate::process::{cache_dir, repository};
 
-/// What a run did.
+/// The result of one run of a suite.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Run {
@@ -21,7 +21,7 @@ pub struct Run {
     pub passed: usize,
     /// Tests that failed.
     pub failed: usize,
-    /// Tests that were left out, or left themselves out.
+    /// Tests that were excluded or skipped themselves.
     pub skipped: usize,
     /// Day of the run (UTC), in the form 2026-01-31.
     pub date: String,
@@ -30,7 +30,7 @@ pub struct Run {
 /// The last run of each suite, by its id.
 pub type Runs = BTreeMap<String, Run>;
 
-fn kept(suite: &Suite) -> PathBuf {
+fn cache_path(suite: &Suite) -> PathBuf {
     let name = format!("{}.json", suite.id);
     cache_dir().join("suites").join(name)
 }
@@ -46,25 +46,25 @@ pub(super) fn write(suite: &Suite, outcome: &Outcome) -> anyhow::Result<()> {
         skipped: suite.skipped.len(),
         date: String::from_utf8(output.stdout)?.trim().to_owned(),
     };
-    let path = kept(suite);
+    let path = cache_path(suite);
     std::fs::create_dir_all(path.with_file_name(""))?;
     std::fs::write(&path, serde_json::to_string_pretty(&run)?)?;
     Ok(())
 }
 
-/// What `docs/compatibility.json` has.
-pub fn shown() -> anyhow::Result<Runs> {
+/// The results in `docs/compatibility.json`.
+pub fn published() -> anyhow::Result<Runs> {
     let path = repository().join("docs/compatibility.json");
     let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     serde_json::from_str(&text).context("docs/compatibility.json")
 }
 
-/// The same with what runs have left in the cache since, and without suites that are gone.
-pub fn renewed() -> anyhow::Result<Runs> {
-    let mut runs = shown().unwrap_or_default();
+/// The same, updated with the results in the cache and without suites that no longer exist.
+pub fn updated() -> anyhow::Result<Runs> {
+    let mut runs = published().unwrap_or_default();
     runs.retain(|id, _| ALL.iter().any(|suite| suite.id == id));
     for suite in &ALL {
-        if let Ok(text) = std::fs::read_to_string(kept(suite)) {
+        if let Ok(text) = std::fs::read_to_string(cache_path(suite)) {
             runs.insert(suite.id.to_owned(), serde_json::from_str(&text)?);
         }
     }

@@ -9,17 +9,17 @@ use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
 
 use super::Outcome;
-use crate::flights::child::{Running, Streams};
-use crate::flights::wall::Deadline;
+use crate::flights::child::{ChildProcess, Streams};
+use crate::flights::deadline::Deadline;
 use crate::gatewayproc::{Gateway, GatewayOptions};
 use crate::process::cache_dir;
 
 /// Lines of output that a failure shows.
 const TAIL_LINES: usize = 60;
 
-/// What a program printed, and how it ended.
+/// A program's output and exit status.
 #[derive(Debug)]
-pub(super) struct Ended {
+pub(super) struct ProgramOutput {
     /// `None` if it took too long and was killed.
     pub(super) status: Option<ExitStatus>,
     /// Standard output.
@@ -28,14 +28,14 @@ pub(super) struct Ended {
     pub(super) err: String,
 }
 
-impl Ended {
+impl ProgramOutput {
     /// Whether it ended by itself and with success.
     pub(super) fn is_success(&self) -> bool {
         self.status.is_some_and(|status| status.success())
     }
 
-    /// How it ended, and the last lines of what it printed, each behind a bar: what it says of its
-    /// own tests must not be taken for what is said of ours.
+    /// The exit status and the last lines of output. Each line is prefixed with `|`, so that the
+    /// program's test results are not mistaken for this crate's.
     pub(super) fn tail(&self) -> String {
         let how = match self.status {
             Some(status) => status.to_string(),
@@ -55,12 +55,12 @@ impl Ended {
 
 /// A gateway of its own, in a directory that is kept when something fails.
 #[derive(Debug)]
-pub(super) struct Bench {
+pub(super) struct Harness {
     pub(super) gateway: Gateway,
     dir: tempfile::TempDir,
 }
 
-impl Bench {
+impl Harness {
     /// Starts a gateway on empty data.
     pub(super) fn start(name: &str, settings: &[&str]) -> anyhow::Result<Self> {
         let prefix = format!("suite-{}-", name.replace(' ', "-"));
@@ -84,18 +84,18 @@ impl Bench {
         name: &str,
         command: Command,
         limit: Duration,
-    ) -> anyhow::Result<Ended> {
+    ) -> anyhow::Result<ProgramOutput> {
         let out = self.dir().join(format!("{name}.out"));
-        let streams = Streams::Stored(out.clone());
-        let mut running = Running::start(name, command, streams, self.dir())?;
+        let streams = Streams::StdoutToFile(out.clone());
+        let mut running = ChildProcess::start(name, command, streams, self.dir())?;
         let deadline = Deadline::after(limit);
-        let status = running.end(deadline).ok();
+        let status = running.wait(deadline).ok();
         running.kill()?;
         let read = |path: &Path| -> anyhow::Result<String> {
             let bytes = std::fs::read(path).with_context(|| path.display().to_string())?;
             Ok(String::from_utf8_lossy(&bytes).into_owned())
         };
-        Ok(Ended {
+        Ok(ProgramOutput {
             status,
             out: read(&out)?,
             err: read(&self.dir().join(format!("{name}.log")))?,
@@ -116,8 +116,8 @@ impl Bench {
         Ok((sent != [true, false]).then(|| format!("ConsumerGroupHeartbeat, JoinGroup: {sent:?}")))
     }
 
-    /// Ends the gateway. Of a run that failed the directory is kept, and named in every failure,
-    /// with the last lines of the gateway's log.
+    /// Stops the gateway. After a failure, the directory is kept, and its path and the tail of the
+    /// gateway's log are added to every failure message.
     pub(super) fn end(self, mut outcome: Outcome) -> anyhow::Result<Outcome> {
         if outcome.failed.is_empty() {
             return Ok(outcome);
@@ -138,25 +138,25 @@ impl Bench {
 /// A file of an installed suite.
 pub(super) fn installed(path: &str, step: &str) -> anyhow::Result<PathBuf> {
     let file = cache_dir().join(path);
-    let there = file.is_file();
+    let exists = file.is_file();
     ensure!(
-        there,
+        exists,
         "{} is not there: run scripts/setup-clients.sh {step}",
         file.display()
     );
     Ok(file)
 }
 
-/// Runs the parts of a suite, `width` at a time, in order.
+/// Runs the parts of a suite, `parallelism` at a time, in order.
 pub(super) fn in_parallel<T: Sync>(
-    width: usize,
+    parallelism: usize,
     parts: &[T],
     one: impl Fn(&T) -> anyhow::Result<Outcome> + Sync,
 ) -> anyhow::Result<Outcome> {
     let next = AtomicUsize::new(0);
     let outcomes = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
-        for _ in 0..width {
+        for _ in 0..parallelism {
             scope.spawn(|| {
                 while let Some(part) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let outcome = one(part);

@@ -3,28 +3,28 @@
 use std::process::Command;
 use std::time::Duration;
 
-use super::run::{Bench, in_parallel, installed};
+use super::run::{Harness, in_parallel, installed};
 use super::{Outcome, Suite};
 
 const LIMIT: Duration = Duration::from_mins(10);
 /// Test programs at once, each with a gateway of its own.
-const WIDTH: usize = 4;
+const PARALLELISM: usize = 4;
 
 /// The suite.
 pub const SUITE: Suite = Suite {
     id: "rust-rdkafka",
     client: "rust-rdkafka",
     version: "0.39.0",
-    what: "integration tests, linked with librdkafka 2.15.1",
+    description: "integration tests, linked with librdkafka 2.15.1",
     settings: &[
         "num.partitions=3",
         "node.id=0",
         "group.initial.rebalance.delay.ms=0",
     ],
-    further: "",
+    note: "",
     tests: || TESTS.to_vec(),
     skipped: SKIPPED,
-    run: || in_parallel(WIDTH, &PROGRAMS, |program| run(program)),
+    run: || in_parallel(PARALLELISM, &PROGRAMS, |program| run(program)),
 };
 
 const PROGRAMS: [&str; 8] = [
@@ -112,7 +112,7 @@ const SKIPPED: &[(&str, &str)] = &[
 
 fn run(program: &str) -> anyhow::Result<Outcome> {
     let path = installed(&format!("clients/suites-rust/bin/{program}"), "suites-rust")?;
-    let bench = Bench::start(program, SUITE.settings)?;
+    let harness = Harness::start(program, SUITE.settings)?;
     let mut command = Command::new(path);
     command.args(["--test-threads=1", "--exact"]);
     for (name, _) in SKIPPED {
@@ -122,9 +122,9 @@ fn run(program: &str) -> anyhow::Result<Outcome> {
             command.args(["--skip", test]);
         }
     }
-    command.env("KAFKA_HOST", bench.gateway.address());
+    command.env("KAFKA_HOST", harness.gateway.address());
     command.env("KAFKA_VERSION", "3.9");
-    let ended = bench.execute(program, command, LIMIT)?;
+    let ended = harness.execute(program, command, LIMIT)?;
     let mut outcome = read(program, &ended.out);
     if !ended.is_success() {
         let first = outcome.failed.keys().next().cloned();
@@ -133,7 +133,7 @@ fn run(program: &str) -> anyhow::Result<Outcome> {
             ended.tail(),
         );
     }
-    bench.end(outcome)
+    harness.end(outcome)
 }
 
 /// What a test program of Rust's says of each test: `test NAME ... ok`.
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lines_of_a_test_program_are_understood() {
+    fn libtest_output_is_parsed() {
         let text = "\nrunning 3 tests\ntest a::b ... ok\ntest c ... FAILED\n\
                     test d ... ignored, because\n\ntest result: FAILED. 1 passed; 1 failed\n";
         let outcome = read("p", text);

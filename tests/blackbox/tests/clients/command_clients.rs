@@ -1,5 +1,5 @@
-//! `fencepost produce` and `consume`, kcat, and Kafka's console tools on one topic: what one writes
-//! every other reads alike.
+//! `fencepost produce` and `consume`, kcat, and Kafka's console tools on one topic: every tool must
+//! read the same records, whichever tool produced them.
 //!
 //! Needs kcat.
 
@@ -12,7 +12,7 @@ use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::txn::{self, Dialect};
 use blackbox::raw::{RawClient, ops};
 
-/// Partitions of every topic: keys are spread over them by the writer.
+/// Partitions per topic. The producer distributes the keys over them.
 const PARTITIONS: &str = "3";
 const RECORDS: usize = 500;
 
@@ -34,12 +34,12 @@ fn run(mut command: Command, input: &str) -> String {
     let output = child.wait_with_output().unwrap();
     feed.join().unwrap().unwrap();
     assert!(output.status.success(), "{command:?}: {}", output.status);
-    // What is no text is compared all the same.
+    // Output that is not UTF-8 is escaped, so that it can still be compared.
     let text = String::from_utf8(output.stdout);
     text.unwrap_or_else(|error| error.into_bytes().escape_ascii().to_string())
 }
 
-fn ours(verb: &str, address: &str, args: &[&str]) -> Command {
+fn fencepost(verb: &str, address: &str, args: &[&str]) -> Command {
     let mut command = Command::new(binary().unwrap());
     command.args([verb, "-b", address]).args(args);
     command.args(["--timeout", "60000"]);
@@ -49,7 +49,7 @@ fn ours(verb: &str, address: &str, args: &[&str]) -> Command {
 impl Tool {
     fn writer(self, address: &str, topic: &str) -> Command {
         match self {
-            Self::Ours => ours("produce", address, &[topic, "-K", "\\t", "-q"]),
+            Self::Ours => fencepost("produce", address, &[topic, "-K", "\\t", "-q"]),
             Self::Kcat => {
                 let mut command = Command::new("kcat");
                 command.args(["-P", "-b", address, "-t", topic, "-K", "\t"]);
@@ -70,7 +70,7 @@ impl Tool {
         match self {
             Self::Ours => {
                 let format = "%p\\t%o\\t%k\\t%s\\n";
-                ours("consume", address, &[topic, "-e", "-f", format])
+                fencepost("consume", address, &[topic, "-e", "-f", format])
             }
             Self::Kcat => {
                 let mut command = Command::new("kcat");
@@ -124,7 +124,7 @@ fn broker(dir: &std::path::Path) -> Gateway {
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
-fn what_one_tool_writes_every_other_reads_alike() {
+fn every_tool_reads_what_the_others_produce() {
     let dir = tempfile::tempdir().unwrap();
     let gateway = broker(dir.path());
     let address = gateway.address();
@@ -135,7 +135,7 @@ fn what_one_tool_writes_every_other_reads_alike() {
     for writer in TOOLS {
         let topic = format!("of-{writer:?}");
         run(
-            ours("topic", &address, &["create", &topic, "-p", PARTITIONS]),
+            fencepost("topic", &address, &["create", &topic, "-p", PARTITIONS]),
             "",
         );
         run(writer.writer(&address, &topic), &input);
@@ -148,7 +148,7 @@ fn what_one_tool_writes_every_other_reads_alike() {
                 "{writer:?} to {reader:?}"
             );
         }
-        // Within a key, in the order of the input.
+        // The records of each key keep their input order.
         let mut values: Vec<Vec<usize>> = vec![Vec::new(); 50];
         let mut lines: Vec<Vec<&str>> = read.iter().map(|l| l.split('\t').collect()).collect();
         lines.sort_by_key(|cells| cells[1].parse::<i64>().unwrap());
@@ -163,19 +163,19 @@ fn what_one_tool_writes_every_other_reads_alike() {
             assert_eq!(*values, expected, "{writer:?}: key {key}");
         }
     }
-    // Java's producer and ours agree where a key belongs.
-    let places = |topic: &str| {
+    // The Java producer and `fencepost produce` map each key to the same partition.
+    let key_partitions = |topic: &str| {
         let format = ["-e", "-f", "%k %p\\n"];
         let printed = run(
-            ours("consume", &address, &[&[topic], &format[..]].concat()),
+            fencepost("consume", &address, &[&[topic], &format[..]].concat()),
             "",
         );
-        let mut places: Vec<String> = printed.lines().map(str::to_owned).collect();
-        places.sort();
-        places.dedup();
-        places
+        let mut key_partitions: Vec<String> = printed.lines().map(str::to_owned).collect();
+        key_partitions.sort();
+        key_partitions.dedup();
+        key_partitions
     };
-    assert_eq!(places("of-Ours"), places("of-Java"));
+    assert_eq!(key_partitions("of-Ours"), key_partitions("of-Java"));
 }
 
 #[test]
@@ -197,13 +197,13 @@ fn formats_and_transactions_agree_with_kcat() {
         "both", "-p", "0", "-K", ":", "-H", "a=b", "-H", "n", "-Z", "-q",
     ];
     run(
-        ours("produce", &address, &args),
+        fencepost("produce", &address, &args),
         "k:v\nno key\n:empty key\nek:\n",
     );
     let id = ["-X", "transactional.id=kcat-both"];
     kcat(&[&["-P"], &id[..]].concat(), "in a transaction\n");
     run(
-        ours("produce", &address, &["both", "--txn", "ours-both", "-q"]),
+        fencepost("produce", &address, &["both", "--txn", "ours-both", "-q"]),
         "and in ours\n",
     );
     for format in [
@@ -214,7 +214,7 @@ fn formats_and_transactions_agree_with_kcat() {
         let theirs = kcat(&["-C", "-e", "-q", "-f", format], "");
         let args = ["both", "-p", "0", "-e", "-f", format];
         assert_eq!(
-            run(ours("consume", &address, &args), ""),
+            run(fencepost("consume", &address, &args), ""),
             theirs,
             "{format}"
         );
@@ -229,7 +229,7 @@ fn formats_and_transactions_agree_with_kcat() {
         let theirs = kcat(&[&["-C", "-e", "-q"], args].concat(), "");
         let ours_args = [&["both", "-p", "0", "-e"], args].concat();
         assert_eq!(
-            run(ours("consume", &address, &ours_args), ""),
+            run(fencepost("consume", &address, &ours_args), ""),
             theirs,
             "{args:?}"
         );
@@ -242,20 +242,20 @@ fn formats_and_transactions_agree_with_kcat() {
     let theirs = json(kcat(&["-C", "-e", "-q", "-J"], ""));
     assert_eq!(theirs.len(), 10);
     let ours_json = run(
-        ours("consume", &address, &["both", "-p", "0", "-e", "-J"]),
+        fencepost("consume", &address, &["both", "-p", "0", "-e", "-J"]),
         "",
     );
     assert_eq!(json(ours_json), theirs);
 }
 
-/// Key, value and headers of a record; none is null.
-type Parts = (
+/// Key, value and headers of a record. `None` is null.
+type RecordParts = (
     Option<&'static str>,
     Option<&'static str>,
     &'static [(&'static str, Option<&'static str>)],
 );
 
-const OF_EVERY_KIND: [Parts; 5] = [
+const SAMPLE_RECORDS: [RecordParts; 5] = [
     (Some("k1"), Some("v1"), &[("a", Some("b"))]),
     (None, Some("v2"), &[]),
     (Some("k3"), None, &[("a", Some("b")), ("n", None)]),
@@ -263,8 +263,8 @@ const OF_EVERY_KIND: [Parts; 5] = [
     (None, Some("\u{fc}\u{20ac}"), &[("e", Some(""))]),
 ];
 
-/// A header as a flag of ours and of kcat, and as all tools print it but for the colon of Java's.
-fn shown((name, value): &(&str, Option<&str>), null: &str) -> String {
+/// Formats a header as `-H` takes it and the tools print it. Java's tools use `:` instead of `=`.
+fn format_header((name, value): &(&str, Option<&str>), null: &str) -> String {
     match value {
         Some(value) => format!("{name}={value}"),
         None => format!("{name}{null}"),
@@ -273,10 +273,10 @@ fn shown((name, value): &(&str, Option<&str>), null: &str) -> String {
 
 impl Tool {
     /// Writes `records` to partition 0, in their order.
-    fn write_all(self, address: &str, topic: &str, records: &[Parts]) {
+    fn write_all(self, address: &str, topic: &str, records: &[RecordParts]) {
         if self == Self::Java {
             let lines = records.iter().map(|(key, value, headers)| {
-                let headers = headers.iter().map(|header| shown(header, "=NULL"));
+                let headers = headers.iter().map(|header| format_header(header, "=NULL"));
                 let headers = headers.collect::<Vec<_>>().join(",").replace('=', ":");
                 let parts = [(!headers.is_empty()).then_some(&*headers), *key, *value];
                 parts.map(|part| part.unwrap_or("NULL")).join("\t") + "\n"
@@ -289,11 +289,11 @@ impl Tool {
             run(command, &lines.collect::<String>());
             return;
         }
-        // Theirs are flags of all that a command writes.
+        // These tools apply their flags to every record, so each record needs its own run.
         for (key, value, headers) in records {
             let mut args = vec!["-p".to_owned(), "0".to_owned()];
             for header in *headers {
-                args.extend(["-H".to_owned(), shown(header, "")]);
+                args.extend(["-H".to_owned(), format_header(header, "")]);
             }
             let mut line = format!("{}\n", value.unwrap_or_default());
             if let Some(key) = key {
@@ -304,7 +304,7 @@ impl Tool {
                 args.push("-Z".to_owned());
             }
             let command = if self == Self::Ours {
-                let mut command = ours("produce", address, &[topic, "-q"]);
+                let mut command = fencepost("produce", address, &[topic, "-q"]);
                 command.args(args);
                 command
             } else {
@@ -334,7 +334,7 @@ impl Tool {
         }
         let format = "%o\\t%h\\t%K %k\\t%S %s\\n";
         let command = if self == Self::Ours {
-            ours("consume", address, &[topic, "-e", "-f", format])
+            fencepost("consume", address, &[topic, "-e", "-f", format])
         } else {
             let mut command = Command::new("kcat");
             command.args(["-C", "-b", address, "-t", topic, "-p", "0", "-e", "-q"]);
@@ -353,12 +353,14 @@ impl Tool {
     }
 }
 
-/// A transaction with one record that is aborted.
+/// Produces one record in a transaction, and aborts the transaction.
 async fn abort_one(address: &str, topic: &str) {
     let mut client = RawClient::connect(address).await.unwrap();
     let ids = ["aborts".to_owned()];
     txn::await_coordinator(&mut client, &ids[0]).await.unwrap();
-    let session = txn::begin_all(&mut client, &ids, 600_000).await.unwrap()[0];
+    let session = txn::init_producer_ids(&mut client, &ids, 600_000)
+        .await
+        .unwrap()[0];
     let now = std::time::SystemTime::now();
     let now = now.duration_since(std::time::UNIX_EPOCH).unwrap();
     let batch = BatchSpec {
@@ -370,42 +372,45 @@ async fn abort_one(address: &str, topic: &str) {
         records: vec![Record::value("never seen")],
     };
     let batch = batch.build();
-    let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
-    // A coordinator whose disk is slow asks to come again.
+    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(50));
+    // A coordinator with a slow disk returns retriable errors.
     loop {
         let request = txn::produce_request(&ids[0], topic, 0, batch.clone());
         let version = Dialect::V2.produce_version();
-        let answer = client.call(&request, version).await.unwrap();
-        match answer.responses[0].partition_responses[0].error_code {
+        let response = client.call(&request, version).await.unwrap();
+        match response.responses[0].partition_responses[0].error_code {
             0 => break,
             19 | txn::CONCURRENT => {}
             code => ops::check(code, "Produce").unwrap(),
         }
-        pace.tick().await;
+        ticker.tick().await;
     }
     loop {
         let request = txn::end_request(&ids[0], session, false);
-        let answer = client.call(&request, Dialect::V2.end_version()).await;
-        match answer.unwrap().error_code {
+        let response = client.call(&request, Dialect::V2.end_version()).await;
+        match response.unwrap().error_code {
             0 => break,
             14..=16 | txn::CONCURRENT => {}
             code => ops::check(code, "EndTxn").unwrap(),
         }
-        pace.tick().await;
+        ticker.tick().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "stage clients: needs real clients"]
-async fn headers_nulls_and_transactions_are_the_same_to_every_tool() {
+async fn tools_agree_on_headers_nulls_and_transactions() {
     let dir = tempfile::tempdir().unwrap();
     let gateway = broker(dir.path());
     let address = gateway.address();
     let topic = "every-kind";
-    run(ours("topic", &address, &["create", topic, "-p", "1"]), "");
+    run(
+        fencepost("topic", &address, &["create", topic, "-p", "1"]),
+        "",
+    );
     let mut expected = Vec::new();
-    let mut expect = |offset: usize, (key, value, headers): &Parts| {
-        let headers = headers.iter().map(|header| shown(header, "=NULL"));
+    let mut expect = |offset: usize, (key, value, headers): &RecordParts| {
+        let headers = headers.iter().map(|header| format_header(header, "=NULL"));
         let headers = headers.collect::<Vec<_>>().join(",");
         let parts = [Some(&*headers), *key, *value];
         let parts = parts.map(|part| part.unwrap_or("NULL")).join("\t");
@@ -413,8 +418,8 @@ async fn headers_nulls_and_transactions_are_the_same_to_every_tool() {
     };
     let mut next = 0;
     for writer in TOOLS {
-        writer.write_all(&address, topic, &OF_EVERY_KIND);
-        for record in &OF_EVERY_KIND {
+        writer.write_all(&address, topic, &SAMPLE_RECORDS);
+        for record in &SAMPLE_RECORDS {
             expect(next, record);
             next += 1;
         }
@@ -428,9 +433,9 @@ async fn headers_nulls_and_transactions_are_the_same_to_every_tool() {
     expect(next, &(None, Some("of kcat"), &[]));
     abort_one(&address, topic).await;
     let txn = [topic, "-q", "--txn", "ours-every-kind"];
-    run(ours("produce", &address, &txn), "of ours\n");
+    run(fencepost("produce", &address, &txn), "of ours\n");
     expect(next + 4, &(None, Some("of ours"), &[]));
-    let last: [Parts; 1] = [(Some("last"), Some("of all"), &[])];
+    let last: [RecordParts; 1] = [(Some("last"), Some("of all"), &[])];
     Tool::Kcat.write_all(&address, topic, &last);
     expect(next + 6, &last[0]);
     for reader in TOOLS {

@@ -1,4 +1,4 @@
-//! The admin port as judged by Chromium, axe-core, schemathesis and Prometheus.
+//! Tests the admin port with Chromium, axe-core, schemathesis and Prometheus.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines};
@@ -11,7 +11,7 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
 use blackbox::http;
 use blackbox::process::{Process, cache_dir, free_port, repository};
 use blackbox::raw::batch::BatchSpec;
-use blackbox::raw::route::{self, Duty};
+use blackbox::raw::route::{self, Role};
 use blackbox::raw::{ops, txn};
 use blackbox::wallclock::poll_until;
 use serde_json::Value;
@@ -19,11 +19,11 @@ use serde_json::Value;
 #[track_caller]
 fn succeed(command: &mut Command) {
     let output = command.output().unwrap();
-    let said = [output.stdout, output.stderr].concat();
+    let printed = [output.stdout, output.stderr].concat();
     assert!(
         output.status.success(),
         "{}",
-        String::from_utf8_lossy(&said)
+        String::from_utf8_lossy(&printed)
     );
 }
 
@@ -65,11 +65,11 @@ fn options(dir: &Path) -> GatewayOptions {
 }
 
 /// Opens a transaction on all partitions of `t`, each followed by two plain records.
-async fn block(broker: &Gateway) {
+async fn open_blocking_transaction(broker: &Gateway) {
     let (address, id) = (broker.address(), "crashed/<i>");
     broker.command("topic create t -p 3", "").unwrap();
-    let mut coordinator = route::connect(&address, Duty::Txn(id)).await.unwrap();
-    let sessions = txn::begin_all(&mut coordinator, &[id.to_owned()], 900_000).await;
+    let mut coordinator = route::connect(&address, Role::Txn(id)).await.unwrap();
+    let sessions = txn::init_producer_ids(&mut coordinator, &[id.to_owned()], 900_000).await;
     let (producer_id, producer_epoch) = sessions.unwrap()[0];
     let batch = BatchSpec {
         producer_id,
@@ -81,7 +81,7 @@ async fn block(broker: &Gateway) {
     for partition in 0..3 {
         let produce = format!("produce t -p {partition}");
         broker.command(&produce, "before\n").unwrap();
-        let mut leader = route::connect(&address, Duty::Partition("t", partition))
+        let mut leader = route::connect(&address, Role::Partition("t", partition))
             .await
             .unwrap();
         let request = txn::produce_request(id, "t", partition, batch.build());
@@ -95,8 +95,8 @@ async fn block(broker: &Gateway) {
     }
 }
 
-async fn a_browser_frees_a_consumer(broker: &Gateway, dir: &Path) {
-    block(broker).await;
+async fn check_console_abort_unblocks_consumer(broker: &Gateway, dir: &Path) {
+    open_blocking_transaction(broker).await;
     let output = dir.join("consumed");
     let mut kcat = Command::new("kcat");
     kcat.args([
@@ -124,18 +124,18 @@ async fn a_browser_frees_a_consumer(broker: &Gateway, dir: &Path) {
 
 #[tokio::test]
 #[ignore = "stage console: needs Chromium"]
-async fn a_browser_frees_a_consumer_of_one_broker() {
+async fn console_abort_unblocks_consumer_on_one_broker() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Gateway::start(&dir.path().join("data"), &options(dir.path())).unwrap();
-    a_browser_frees_a_consumer(&broker, dir.path()).await;
+    check_console_abort_unblocks_consumer(&broker, dir.path()).await;
 }
 
 #[tokio::test]
 #[ignore = "stage cluster: needs Chromium"]
-async fn a_browser_frees_a_consumer_of_three_brokers() {
+async fn console_abort_unblocks_consumer_on_three_brokers() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(&dir.path().join("data"), |_| options(dir.path())).unwrap();
-    a_browser_frees_a_consumer(&cluster.brokers[2], dir.path()).await;
+    check_console_abort_unblocks_consumer(&cluster.brokers[2], dir.path()).await;
 }
 
 struct Demo {

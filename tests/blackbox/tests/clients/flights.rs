@@ -1,8 +1,8 @@
-//! Every flight through every client while the broker is killed with SIGKILL.
+//! Sends the flights data set through every client while the broker is killed with SIGKILL.
 //!
-//! Five writers with [`KILLS_PER_WRITER`] kills each, every writer with a reader of another
-//! kind. `FENCEPOST_FLIGHTS_SEED` repeats the kills of a run, `FENCEPOST_FLIGHTS_BROKER=kafka` runs
-//! the same against Apache Kafka, with fewer kills because its restarts take seconds.
+//! Five producers get [`KILLS_PER_WRITER`] kills each, and each is paired with a different client
+//! as consumer. `FENCEPOST_FLIGHTS_SEED` reproduces a run's kills. `FENCEPOST_FLIGHTS_BROKER=kafka`
+//! runs against Apache Kafka, with fewer kills because its restarts take seconds.
 
 use anyhow::bail;
 use blackbox::flights::broker::Kind;
@@ -17,7 +17,7 @@ const _: () = assert!(KILLS_PER_WRITER * WRITERS >= 30);
     clippy::print_stdout,
     reason = "the seed, and what a run took, for who reads the log"
 )]
-fn pass(writer: Client, reader: Client) -> anyhow::Result<()> {
+fn run_scenario(writer: Client, reader: Client) -> anyhow::Result<()> {
     let kind = Kind::from_env()?;
     let kills = match kind {
         Kind::Fencepost => KILLS_PER_WRITER,
@@ -32,15 +32,15 @@ fn pass(writer: Client, reader: Client) -> anyhow::Result<()> {
         seed,
     };
     let dir = tempfile::Builder::new().prefix("flights-").tempdir()?;
-    let named = format!(
+    let label = format!(
         "{} to {}, FENCEPOST_FLIGHTS_SEED={seed}",
         writer.name(),
         reader.name()
     );
-    println!("{named}");
+    println!("{label}");
     match run(kind, scenario, dir.path()) {
-        Ok(report) => println!("{named}: {report:?}"),
-        Err(error) => bail!("{named}, files in {}: {error:#}", dir.keep().display()),
+        Ok(report) => println!("{label}: {report:?}"),
+        Err(error) => bail!("{label}, files in {}: {error:#}", dir.keep().display()),
     }
     Ok(())
 }
@@ -48,29 +48,29 @@ fn pass(writer: Client, reader: Client) -> anyhow::Result<()> {
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn kcat_to_java_console() -> anyhow::Result<()> {
-    pass(Client::Kcat, Client::JavaConsole)
+    run_scenario(Client::Kcat, Client::JavaConsole)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn rust_rdkafka_to_franz_go() -> anyhow::Result<()> {
-    pass(Client::RustRdkafka, Client::FranzGo)
+    run_scenario(Client::RustRdkafka, Client::FranzGo)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn python_confluent_kafka_to_kcat() -> anyhow::Result<()> {
-    pass(Client::PythonConfluent, Client::Kcat)
+    run_scenario(Client::PythonConfluent, Client::Kcat)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn java_console_to_python_confluent_kafka() -> anyhow::Result<()> {
-    pass(Client::JavaConsole, Client::PythonConfluent)
+    run_scenario(Client::JavaConsole, Client::PythonConfluent)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn franz_go_to_rust_rdkafka() -> anyhow::Result<()> {
-    pass(Client::FranzGo, Client::RustRdkafka)
+    run_scenario(Client::FranzGo, Client::RustRdkafka)
 }

@@ -1,5 +1,5 @@
-//! Real consumers of different makers in one group: they share the partitions, one leaves, the
-//! other gets all, and what they committed is where they stopped.
+//! Consumers of different client libraries in one group: they share the partitions, the remaining
+//! member takes over when one leaves, and the committed offsets match where they stopped.
 //!
 //! Needs kcat and the jars of Apache Kafka. `FENCEPOST_WIRE_TARGET=kafka` runs the same against
 //! Apache Kafka.
@@ -57,7 +57,7 @@ impl Broker {
     }
 }
 
-/// A consumer that appends what it reads to a file, a line a record.
+/// A consumer that appends each record to a file as one line.
 struct Consumer {
     process: Process,
     output: std::path::PathBuf,
@@ -101,7 +101,7 @@ impl Consumer {
     }
 }
 
-/// The partitions of `TOPIC` in an assignment: version, topics with partitions.
+/// Parses the partitions of `TOPIC` from a member assignment (version, then topic partitions).
 fn partitions(assignment: &[u8]) -> Vec<i32> {
     let int = |at: usize| i32::from_be_bytes(assignment[at..at + 4].try_into().unwrap());
     if assignment.len() < 6 || int(2) == 0 {
@@ -122,24 +122,24 @@ async fn describe(client: &mut RawClient) -> DescribedGroup {
     response.groups.remove(0)
 }
 
-/// Awaits that the group is stable with these client ids, and that they share the partitions.
-async fn shared_by(client: &mut RawClient, clients: &[&str]) -> BTreeMap<String, Vec<i32>> {
-    let mut pace = tokio::time::interval(Duration::from_millis(100));
+/// Waits until the group is stable with these client IDs, and checks that they cover the topic.
+async fn await_assignment(client: &mut RawClient, clients: &[&str]) -> BTreeMap<String, Vec<i32>> {
+    let mut ticker = tokio::time::interval(Duration::from_millis(100));
     let mut last = String::new();
     for _ in 0..3000 {
-        pace.tick().await;
+        ticker.tick().await;
         let group = describe(client).await;
         let mut shares = BTreeMap::new();
         for member in &group.members {
             let id = member.client_id.to_string();
             shares.insert(id, partitions(&member.member_assignment));
         }
-        let there = shares
+        let has_all_members = shares
             .keys()
             .map(String::as_str)
             .eq(clients.iter().copied());
         last = format!("{} {shares:?}", group.group_state);
-        if group.group_state.as_str() == "Stable" && there {
+        if group.group_state.as_str() == "Stable" && has_all_members {
             let mut all: Vec<i32> = shares.values().flatten().copied().collect();
             all.sort_unstable();
             assert_eq!(all, (0..PARTITIONS).collect::<Vec<_>>(), "{shares:?}");
@@ -149,7 +149,7 @@ async fn shared_by(client: &mut RawClient, clients: &[&str]) -> BTreeMap<String,
     panic!("{clients:?} never shared the topic; at last {last}");
 }
 
-/// Writes records `from..to`, over all partitions in turn.
+/// Produces records `from..to` to the partitions in round-robin order.
 async fn write(client: &mut RawClient, from: i32, to: i32) {
     for number in from..to {
         let batch = BatchSpec {
@@ -162,12 +162,12 @@ async fn write(client: &mut RawClient, from: i32, to: i32) {
     }
 }
 
-async fn read_all(consumers: &[&Consumer], to: i32) {
+async fn await_consumed(consumers: &[&Consumer], to: i32) {
     let wanted: BTreeSet<String> = (0..to).map(|number| format!("r{number}")).collect();
-    let mut pace = tokio::time::interval(Duration::from_millis(100));
+    let mut ticker = tokio::time::interval(Duration::from_millis(100));
     let mut read = BTreeSet::new();
     for _ in 0..3000 {
-        pace.tick().await;
+        ticker.tick().await;
         read = consumers.iter().flat_map(|c| c.read()).collect();
         if read.is_superset(&wanted) {
             assert_eq!(read, wanted, "nothing that was not written");
@@ -177,8 +177,8 @@ async fn read_all(consumers: &[&Consumer], to: i32) {
     panic!("not read: {:?}", wanted.difference(&read));
 }
 
-/// Awaits that the group has committed the end of every partition.
-async fn committed_all(client: &mut RawClient) {
+/// Waits until the group has committed the end offset of every partition.
+async fn await_committed(client: &mut RawClient) {
     let ends = ops::list_offsets(client, TOPIC, PARTITIONS, ops::LATEST);
     let ends = ends.await.unwrap();
     let topic = OffsetFetchRequestTopic::default()
@@ -187,10 +187,10 @@ async fn committed_all(client: &mut RawClient) {
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(StrBytes::from_static_str(GROUP)))
         .with_topics(Some(vec![topic]));
-    let mut pace = tokio::time::interval(Duration::from_millis(100));
+    let mut ticker = tokio::time::interval(Duration::from_millis(100));
     let mut committed = Vec::new();
     for _ in 0..3000 {
-        pace.tick().await;
+        ticker.tick().await;
         let response = client.call(&request, 5).await.unwrap();
         let partitions = &response.topics[0].partitions;
         committed = partitions.iter().map(|p| p.committed_offset).collect();
@@ -214,34 +214,34 @@ async fn librdkafka_and_java_share_a_group() {
     write(&mut client, 0, 40).await;
 
     let mut java = Consumer::java(&address, dir.path());
-    let shares = shared_by(&mut client, &["java"]).await;
+    let shares = await_assignment(&mut client, &["java"]).await;
     assert_eq!(shares["java"].len(), 4);
     let mut kcat = Consumer::kcat(&address, dir.path());
-    let shares = shared_by(&mut client, &["java", "kcat"]).await;
+    let shares = await_assignment(&mut client, &["java", "kcat"]).await;
     assert_eq!((shares["java"].len(), shares["kcat"].len()), (2, 2));
     write(&mut client, 40, 80).await;
-    read_all(&[&java, &kcat], 80).await;
+    await_consumed(&[&java, &kcat], 80).await;
 
-    // One leaves, and the other gets all.
+    // One member leaves, and the other is assigned all partitions.
     assert!(java.process.terminate().is_ok());
-    let shares = shared_by(&mut client, &["kcat"]).await;
+    let shares = await_assignment(&mut client, &["kcat"]).await;
     assert_eq!(shares["kcat"].len(), 4);
     write(&mut client, 80, 120).await;
-    read_all(&[&java, &kcat], 120).await;
-    committed_all(&mut client).await;
+    await_consumed(&[&java, &kcat], 120).await;
+    await_committed(&mut client).await;
 
-    // The last one leaves, and one that comes goes on where it stopped.
+    // The last member leaves, and a new one resumes from its committed offsets.
     assert!(kcat.process.terminate().is_ok());
     let before = kcat.read();
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     while describe(&mut client).await.group_state.as_str() != "Empty" {
-        pace.tick().await;
+        ticker.tick().await;
     }
     write(&mut client, 120, 160).await;
     let later = tempfile::tempdir().unwrap();
     let next = Consumer::kcat(&address, later.path());
-    shared_by(&mut client, &["kcat"]).await;
-    committed_all(&mut client).await;
+    await_assignment(&mut client, &["kcat"]).await;
+    await_committed(&mut client).await;
     let read: BTreeSet<String> = next.read().into_iter().collect();
     let wanted: BTreeSet<String> = (120..160).map(|number| format!("r{number}")).collect();
     assert_eq!(read, wanted, "nothing again, nothing skipped");

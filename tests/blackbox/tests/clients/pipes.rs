@@ -1,10 +1,10 @@
-//! Exactly once with real clients: what a read_committed consumer finds behind a pipeline is what
-//! went in, whoever was killed meanwhile.
+//! Exactly-once with real clients: a read_committed consumer of a pipeline's output sees exactly
+//! its input, whichever processes were killed in between.
 //!
-//! A longer run: `FENCEPOST_PIPES_RECORDS` (of 336,776 flights), `FENCEPOST_PIPES_KILLS` (of the
-//! broker; clients are killed twice as often), `FENCEPOST_PIPES_BATCH` (most records of a
-//! transaction). `FENCEPOST_FLIGHTS_SEED` and `FENCEPOST_FLIGHTS_BROKER` are as in the suite
-//! `flights`.
+//! For a longer run, set `FENCEPOST_PIPES_RECORDS` (up to 336,776 flights), `FENCEPOST_PIPES_KILLS`
+//! (broker kills; clients are killed twice as often) and `FENCEPOST_PIPES_BATCH` (maximum records
+//! per transaction). `FENCEPOST_FLIGHTS_SEED` and `FENCEPOST_FLIGHTS_BROKER` work as in the
+//! `flights` suite.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use blackbox::{env_number, kill_seed};
 
 use crate::nfs;
 
-fn pass(version: u8) -> anyhow::Result<()> {
+fn run_all_clients(version: u8) -> anyhow::Result<()> {
     let kind = Kind::from_env()?;
     let kills = match kind {
         Kind::Fencepost | Kind::Cluster => {
@@ -33,16 +33,16 @@ fn pass(version: u8) -> anyhow::Result<()> {
         client_kills: 2 * kills,
         version,
         seed: kill_seed()?,
-        lasting: Duration::ZERO,
+        input_duration: Duration::ZERO,
         store: None,
         is_shared: false,
         release: None,
         hosts: None,
     };
-    play(kind, scenario)
+    run_scenario(kind, scenario)
 }
 
-fn play(kind: Kind, scenario: Scenario) -> anyhow::Result<()> {
+fn run_scenario(kind: Kind, scenario: Scenario) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("pipes-").tempdir()?;
     println!("{scenario:?}");
     match run(kind, scenario, dir.path()) {
@@ -55,13 +55,13 @@ fn play(kind: Kind, scenario: Scenario) -> anyhow::Result<()> {
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn all_clients_at_once_with_version_2() -> anyhow::Result<()> {
-    pass(2)
+    run_all_clients(2)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn all_clients_at_once_with_version_1() -> anyhow::Result<()> {
-    pass(1)
+    run_all_clients(1)
 }
 
 #[test]
@@ -74,18 +74,18 @@ fn librdkafka_and_java_through_a_kill() -> anyhow::Result<()> {
         client_kills: 1,
         version: 2,
         seed: kill_seed()?,
-        lasting: Duration::ZERO,
+        input_duration: Duration::ZERO,
         store: None,
         is_shared: false,
         release: None,
         hosts: None,
     };
-    play(Kind::from_env()?, scenario)
+    run_scenario(Kind::from_env()?, scenario)
 }
 
 /// One outage of a broker every 15 seconds, and half as many of clients.
 fn on_three_brokers(clients: &'static [Client], version: u8, seconds: u16) -> anyhow::Result<()> {
-    play(Kind::Cluster, outages(clients, version, seconds)?)
+    run_scenario(Kind::Cluster, outages(clients, version, seconds)?)
 }
 
 fn outages(clients: &'static [Client], version: u8, seconds: u16) -> anyhow::Result<Scenario> {
@@ -97,7 +97,7 @@ fn outages(clients: &'static [Client], version: u8, seconds: u16) -> anyhow::Res
         client_kills: outages / 2,
         version,
         seed: kill_seed()?,
-        lasting: Duration::from_secs(seconds.into()),
+        input_duration: Duration::from_secs(seconds.into()),
         store: None,
         is_shared: false,
         release: None,
@@ -129,7 +129,7 @@ fn three_brokers_for_ten_minutes_with_version_2() -> anyhow::Result<()> {
 fn in_one_consumer_group(clients: &'static [Client], seconds: u16) -> anyhow::Result<()> {
     let mut scenario = outages(clients, 2, seconds)?;
     (scenario.is_shared, scenario.client_kills) = (true, scenario.broker_kills);
-    play(Kind::Cluster, scenario)
+    run_scenario(Kind::Cluster, scenario)
 }
 
 #[test]
@@ -147,17 +147,17 @@ fn three_brokers_for_ten_minutes_with_the_consumer_protocol() -> anyhow::Result<
 /// The server is killed once, and then the broker.
 fn briefly_on(store: Product) -> anyhow::Result<()> {
     let scenario = Scenario {
-        lasting: Duration::ZERO,
+        input_duration: Duration::ZERO,
         store: Some(store),
         ..outages(&THREE[..1], 2, 15)?
     };
-    play(Kind::Fencepost, scenario)
+    run_scenario(Kind::Fencepost, scenario)
 }
 
 fn three_brokers_on(store: Product) -> anyhow::Result<()> {
     let seconds = env_number("FENCEPOST_PIPES_SECONDS", 600)?.try_into()?;
     let (store, scenario) = (Some(store), outages(THREE, 2, seconds)?);
-    play(Kind::Cluster, Scenario { store, ..scenario })
+    run_scenario(Kind::Cluster, Scenario { store, ..scenario })
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn upgrade(store: Option<Product>) -> anyhow::Result<()> {
         client_kills: 0,
         ..outages(&THREE[..2], 2, 60)?
     };
-    play(Kind::Cluster, scenario)
+    run_scenario(Kind::Cluster, scenario)
 }
 
 #[test]

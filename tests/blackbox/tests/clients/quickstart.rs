@@ -14,47 +14,51 @@ use blackbox::wallclock::poll_until;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 
-struct Reader<'a> {
+struct Terminal<'a> {
     gateway: &'a Gateway,
     dir: &'a Path,
 }
 
-impl Reader<'_> {
-    /// The command on the ports of this broker.
-    fn here(&self, command: &str) -> String {
+impl Terminal<'_> {
+    /// Rewrites a README command to use this broker's ports.
+    fn with_local_ports(&self, command: &str) -> String {
         assert!(command.contains("127.0.0.1:9092") || command.contains("127.0.0.1:9644"));
         manual::addressed_to(self.gateway, command)
     }
 
-    /// Types a command, and what it prints.
-    fn types(&self, command: &str) -> String {
+    /// Runs a command in a shell, and returns its output.
+    fn run(&self, command: &str) -> String {
         let mut bash = Command::new("bash");
-        bash.args(["-c", &self.here(command)]).current_dir(self.dir);
+        bash.args(["-c", &self.with_local_ports(command)])
+            .current_dir(self.dir);
         let output = bash.stdin(Stdio::null()).output().unwrap();
         assert!(output.status.success(), "{command}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Asks again and again until the answer is as `wanted`; the last one.
-    fn asks_until(&self, command: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+    /// Repeats a command until its JSON output satisfies `wanted`, and returns that output.
+    fn poll_json(&self, command: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         let mut seen = Value::Null;
-        let came = poll_until(Duration::from_mins(3), Duration::from_millis(50), || {
+        let matched = poll_until(Duration::from_mins(3), Duration::from_millis(50), || {
             let mut bash = Command::new("bash");
-            let output = bash.args(["-c", &self.here(command)]).output().unwrap();
+            let output = bash
+                .args(["-c", &self.with_local_ports(command)])
+                .output()
+                .unwrap();
             seen = serde_json::from_slice(&output.stdout).unwrap_or_default();
             wanted(&seen)
         });
-        assert!(came, "{seen:#}");
+        assert!(matched, "{seen:#}");
         seen
     }
 }
 
-/// A client that is left running, and ends with the test.
+/// A background client that is killed when the test ends.
 struct Client(Child);
 
 impl Drop for Client {
     fn drop(&mut self) {
-        // Its pipe, too.
+        // The process group includes the rest of its shell pipeline.
         kill_process_group(Pid::from_child(&self.0), Signal::KILL).ok();
         self.0.wait().ok();
     }
@@ -62,10 +66,10 @@ impl Drop for Client {
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
-fn a_person_sees_why_a_consumer_waits_and_helps_it() {
+fn readme_steps_abort_a_stuck_transaction_and_migrate() {
     let dir = tempfile::tempdir().unwrap();
     let gateway = Gateway::start(&dir.path().join("data"), &GatewayOptions::default()).unwrap();
-    let reader = Reader {
+    let terminal = Terminal {
         gateway: &gateway,
         dir: dir.path(),
     };
@@ -76,47 +80,50 @@ fn a_person_sees_why_a_consumer_waits_and_helps_it() {
     let why = summary.strip_suffix(" | jq -r .summary").unwrap();
     let open = open.strip_suffix(" &").unwrap();
     let client = Command::new("bash")
-        .args(["-c", &format!("exec 2>/dev/null; {}", reader.here(open))])
+        .args([
+            "-c",
+            &format!("exec 2>/dev/null; {}", terminal.with_local_ports(open)),
+        ])
         .stdin(Stdio::null())
         .process_group(0)
         .spawn()
         .unwrap();
     let _client = Client(client);
-    // A person types slower than a client opens a transaction and sends what it has.
-    let seen = reader.asks_until(why, |seen| {
+    // Unlike a person who types, the test could run before the client has sent its records.
+    let seen = terminal.poll_json(why, |seen| {
         seen["holder"]["standing"] == "ongoing" && seen["heldBack"].as_i64() > Some(1000)
     });
     assert_eq!(seen["holder"]["transactionalId"], "demo", "{seen:#}");
-    assert!(reader.types(summary).contains("demo"));
-    reader.types(later);
-    assert_eq!(reader.types(read), "");
-    let seen: Value = serde_json::from_str(&reader.types(why)).unwrap();
+    assert!(terminal.run(summary).contains("demo"));
+    terminal.run(later);
+    assert_eq!(terminal.run(read), "");
+    let seen: Value = serde_json::from_str(&terminal.run(why)).unwrap();
     assert_eq!(
         seen["remedies"][1]["request"],
         "POST /api/v1/transactions/demo/abort"
     );
-    let aborted: Value = serde_json::from_str(&reader.types(abort)).unwrap();
-    // Where the disk is slow, the marker comes behind the answer.
+    let aborted: Value = serde_json::from_str(&terminal.run(abort)).unwrap();
+    // On a slow disk, the response can arrive before the marker is written.
     let outcome = aborted["outcome"].as_str();
     assert!(
         matches!(outcome, Some("aborted" | "deciding")),
         "{aborted:#}"
     );
-    reader.asks_until(why, |seen| seen["heldBack"] == 0);
-    assert_eq!(reader.types(read_again), "later\n");
-    migrates_after_the_other_steps(&reader);
+    terminal.poll_json(why, |seen| seen["heldBack"] == 0);
+    assert_eq!(terminal.run(read_again), "later\n");
+    migrates_after_the_other_steps(&terminal);
 }
 
 /// The topics of the README's other steps must not be among those of an ordinary source.
-fn migrates_after_the_other_steps(reader: &Reader<'_>) {
+fn migrates_after_the_other_steps(terminal: &Terminal<'_>) {
     let steps = |heading| {
         let commands = manual::commands("README.md", heading).unwrap().into_iter();
         commands.filter_map(|it| Some(it.split_once("fencepost ")?.1.to_owned()))
     };
     for step in steps("Commit a transaction") {
-        reader.gateway.command(&step, "hello\n").unwrap();
+        terminal.gateway.command(&step, "hello\n").unwrap();
     }
-    let source = Gateway::start(&reader.dir.join("source"), &GatewayOptions::default()).unwrap();
+    let source = Gateway::start(&terminal.dir.join("source"), &GatewayOptions::default()).unwrap();
     for topic in ["orders", "greetings"] {
         source.command(&format!("produce {topic}"), "1\n").unwrap();
     }
@@ -125,7 +132,7 @@ fn migrates_after_the_other_steps(reader: &Reader<'_>) {
         .collect();
     assert_eq!(steps.len(), 3);
     for step in steps {
-        let step = manual::addressed_to(reader.gateway, &step);
+        let step = manual::addressed_to(terminal.gateway, &step);
         expect(0, &step.replace("kafka:9092", &source.address()));
     }
 }

@@ -50,8 +50,8 @@ fn options(secured: &Secured) -> GatewayOptions {
 
 #[track_caller]
 fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    let (limit, pace) = (Duration::from_secs(30), Duration::from_millis(200));
-    assert!(poll_until(limit, pace, condition), "{what}");
+    let (limit, interval) = (Duration::from_secs(30), Duration::from_millis(200));
+    assert!(poll_until(limit, interval, condition), "{what}");
 }
 
 fn java(class: &str, arguments: &str) -> String {
@@ -362,8 +362,11 @@ fn certificates_are_checked_and_reloaded() {
             "plain.sasl.jaas.config",
         ),
     ] {
-        let said = expect(2, &check(&lines));
-        assert!(said.contains(named) && !said.contains("n0pe"), "{said}");
+        let output = expect(2, &check(&lines));
+        assert!(
+            output.contains(named) && !output.contains("n0pe"),
+            "{output}"
+        );
     }
 }
 

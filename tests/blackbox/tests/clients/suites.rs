@@ -1,6 +1,6 @@
-//! The test suites of the clients' makers against a gateway, each with the settings that it wants.
+//! Runs the client libraries' own test suites against a broker, each with the settings it needs.
 //!
-//! What has to pass, and what is left out and why, is listed in `tests/blackbox/src/suites`.
+//! `tests/blackbox/src/suites` lists which tests must pass, and which are skipped and why.
 
 use blackbox::suites::{
     Suite, franz_go, kafka_python, kafka_tools, librdkafka, platformatic, quixstreams, rust_rdkafka,

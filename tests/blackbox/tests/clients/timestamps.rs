@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use blackbox::flights::broker::{Broker, Kind};
-use blackbox::flights::child::need;
-use blackbox::flights::wall::Deadline;
+use blackbox::flights::child::require_file;
+use blackbox::flights::deadline::Deadline;
 use blackbox::process::cache_dir;
 use blackbox::raw::{RawClient, ops};
 
@@ -15,7 +15,7 @@ const EARLIEST: i64 = -2;
 
 fn produce(broker: &str, library: &str, topic: &str, codec: &str, times: &[i64]) {
     let program = cache_dir().join("clients/bin/go-timestamps");
-    need(&program, "run scripts/setup-clients.sh go").unwrap();
+    require_file(&program, "run scripts/setup-clients.sh go").unwrap();
     let mut command = Command::new(program);
     command.args([library, broker, topic, codec]);
     let output = command.args(times.iter().map(i64::to_string)).output();
@@ -29,19 +29,20 @@ async fn offset_at(client: &mut RawClient, topic: &str, time: i64) -> i64 {
 
 #[tokio::test]
 #[ignore = "stage clients: needs Go"]
-async fn records_of_kafka_go_and_sarama_are_kept_found_and_deleted_by_their_own_times() {
+async fn kafka_go_and_sarama_record_timestamps_drive_lookup_and_retention() {
     let dir = tempfile::tempdir().unwrap();
-    let soon = [
+    let fast_retention = [
         ("log.retention.check.interval.ms", "100"),
         ("log.initial.task.delay.ms", "100"),
     ];
-    let broker = Broker::start_with(Kind::from_env().unwrap(), dir.path(), &soon).unwrap();
+    let broker =
+        Broker::start_with(Kind::from_env().unwrap(), dir.path(), &fast_retention).unwrap();
     let address = broker.address().to_string();
     let mut client = RawClient::connect(&address).await.unwrap();
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis();
     let now = i64::try_from(now).unwrap();
     let old = now - 8 * 86_400_000;
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for library in ["kafka-go", "sarama"] {
         for codec in ["gzip", "snappy", "lz4", "zstd"] {
             let [kept, expired] = ["kept", "expired"].map(|end| format!("{library}-{codec}-{end}"));
@@ -54,7 +55,7 @@ async fn records_of_kafka_go_and_sarama_are_kept_found_and_deleted_by_their_own_
             let deadline = Deadline::after(Duration::from_mins(2));
             while offset_at(&mut client, &expired, EARLIEST).await < 3 {
                 deadline.check(&format!("deletion of {expired}")).unwrap();
-                pace.tick().await;
+                ticker.tick().await;
             }
             for (time, offset) in [(EARLIEST, 0), (now, 0), (now + 1, 1), (now + 6, -1)] {
                 let found = offset_at(&mut client, &kept, time).await;

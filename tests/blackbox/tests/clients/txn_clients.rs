@@ -1,6 +1,6 @@
-//! Kafka's own TransactionalMessageCopier, as Kafka's system tests use it, copies a topic exactly
-//! once while it and the broker are killed with -9: what a reader of committed records finds is
-//! what was there, each once. The suite `pipes` has the other clients.
+//! Kafka's own TransactionalMessageCopier, run as in Kafka's system tests, copies a topic while it
+//! and the broker are killed with SIGKILL. A read_committed consumer must see every input record
+//! exactly once. The `pipes` suite covers the other clients.
 //!
 //! Needs kcat and the jars of Apache Kafka. `TXN_CLIENTS_SEED` repeats the kills of the run that
 //! printed it.
@@ -22,10 +22,10 @@ use tokio::runtime::Runtime;
 const COUNT: usize = 1_500;
 /// Kills of the client, and of the broker.
 const KILLS: usize = 6;
-/// How long a client may take for anything that can be seen. One whose predecessor was killed waits
-/// for the end of that one's session.
-const PATIENCE: Duration = Duration::from_mins(6);
-const PACE: Duration = Duration::from_millis(20);
+/// The timeout of every wait. It is long because the replacement of a killed client must wait for
+/// the old session to expire.
+const TIMEOUT: Duration = Duration::from_mins(6);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn copier(broker: &str) -> Command {
     let mut command = java("org.apache.kafka.tools.TransactionalMessageCopier").unwrap();
@@ -40,7 +40,7 @@ struct Run {
     gateway: Gateway,
     runtime: Runtime,
     dir: tempfile::TempDir,
-    dice: fastrand::Rng,
+    rng: fastrand::Rng,
     starts: usize,
 }
 
@@ -60,7 +60,7 @@ impl Run {
             gateway,
             runtime,
             dir,
-            dice: fastrand::Rng::with_seed(seed),
+            rng: fastrand::Rng::with_seed(seed),
             starts: 0,
         };
         run.runtime.block_on(async {
@@ -74,14 +74,14 @@ impl Run {
                     .collect(),
                 ..BatchSpec::default()
             };
-            let answer = ops::produce(&mut client, "in", 0, spec.build()).await;
-            assert_eq!(answer.unwrap().error_code, 0);
+            let response = ops::produce(&mut client, "in", 0, spec.build()).await;
+            assert_eq!(response.unwrap().error_code, 0);
         });
         run
     }
 
     /// Lines that the clients have printed so far.
-    fn said(&self) -> usize {
+    fn output_lines(&self) -> usize {
         let text = std::fs::read_to_string(self.dir.path().join("said")).unwrap_or_default();
         text.lines().count()
     }
@@ -103,16 +103,16 @@ impl Run {
         Process::new(command.spawn().expect("run scripts/setup-clients.sh"))
     }
 
-    /// Copies everything; the client is started again whenever it ends before.
+    /// Copies all records, restarting the client whenever it exits early.
     fn copy(&mut self) {
         let mut client = self.client();
         let mut kills = 0;
         loop {
-            let next = self.said() + self.dice.usize(1..4);
+            let next = self.output_lines() + self.rng.usize(1..4);
             let mut ended = false;
-            let moved = poll_until(PATIENCE, PACE, || {
+            let moved = poll_until(TIMEOUT, POLL_INTERVAL, || {
                 ended = !client.is_running().unwrap();
-                ended || (kills < KILLS && self.said() >= next)
+                ended || (kills < KILLS && self.output_lines() >= next)
             });
             assert!(moved, "the copier neither moves nor ends");
             if ended {
@@ -121,7 +121,7 @@ impl Run {
                     assert!(kills > 0, "the copier was never killed");
                     return;
                 }
-                // A client may give up when its broker goes away; nothing is lost with it.
+                // The client may exit when its broker is killed. That loses no records.
                 assert!(kills > 0, "the copier: {status}");
                 client = self.client();
                 continue;
@@ -137,7 +137,7 @@ impl Run {
         }
     }
 
-    /// What a reader of committed records finds.
+    /// The output records that a `read_committed` consumer sees.
     fn copied(&self) -> Vec<String> {
         let output = Command::new("kcat")
             .args(["-b", &self.gateway.address(), "-C", "-t", "out", "-e", "-q"])
@@ -180,12 +180,12 @@ fn exactly_once(transaction_version: u8) {
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
-fn in_the_second_dialect() {
+fn copier_is_exactly_once_with_transaction_version_2() {
     exactly_once(2);
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
-fn in_the_first_dialect() {
+fn copier_is_exactly_once_with_transaction_version_1() {
     exactly_once(1);
 }

@@ -9,13 +9,13 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
 use blackbox::process::free_port;
 use serde_json::Value;
 
-struct Said {
+struct CommandOutput {
     code: Option<i32>,
     out: String,
     err: String,
 }
 
-impl Said {
+impl CommandOutput {
     fn ok(self) -> String {
         assert_eq!(self.code, Some(0), "{}{}", self.out, self.err);
         self.out
@@ -26,8 +26,8 @@ impl Said {
     }
 }
 
-/// Runs the command with these variables of its own and no others that it would take.
-fn with_env(env: &[(&str, &str)], args: &[&str]) -> Said {
+/// Runs the command with `env` set, and without inherited variables that would configure it.
+fn with_env(env: &[(&str, &str)], args: &[&str]) -> CommandOutput {
     let mut command = Command::new(binary().unwrap());
     let others = std::env::vars().map(|(name, _)| name);
     for name in others.filter(|n| n.starts_with("FENCEPOST_") || n.starts_with("KAFKA_")) {
@@ -43,14 +43,14 @@ fn with_env(env: &[(&str, &str)], args: &[&str]) -> Said {
         .envs(env.iter().copied())
         .output()
         .unwrap();
-    Said {
+    CommandOutput {
         code: status.code(),
         out: String::from_utf8(stdout).unwrap(),
         err: String::from_utf8(stderr).unwrap(),
     }
 }
 
-fn fencepost(args: &[&str]) -> Said {
+fn fencepost(args: &[&str]) -> CommandOutput {
     with_env(&[], args)
 }
 
@@ -75,15 +75,15 @@ num.partition=7
 ";
 
 #[test]
-fn what_a_search_needs_is_named_as_a_whole() {
-    let said = fencepost(&["txn", "find-hanging"]);
-    assert_eq!(said.code, Some(2));
+fn find_hanging_names_its_required_arguments() {
+    let output = fencepost(&["txn", "find-hanging"]);
+    assert_eq!(output.code, Some(2));
     let needed = "--broker-id <N>|--topic <TOPIC>";
-    assert!(said.err.contains(needed), "{}", said.err);
+    assert!(output.err.contains(needed), "{}", output.err);
 }
 
 #[test]
-fn a_configuration_is_checked_key_by_key() {
+fn check_config_reports_the_effect_of_each_key() {
     let dir = tempfile::tempdir().unwrap();
     let path = file(dir.path(), "server.properties", PROPERTIES);
     for args in [
@@ -91,10 +91,14 @@ fn a_configuration_is_checked_key_by_key() {
         &["serve", &path, "--check-config"],
         &[&path, "--check-config"],
     ] {
-        let said = fencepost(args);
-        assert_eq!((said.code, said.err.as_str()), (Some(0), ""), "{args:?}");
-        assert!(!said.out.contains("secret"), "{}", said.out);
-        let lines: Vec<&str> = said.out.lines().collect();
+        let output = fencepost(args);
+        assert_eq!(
+            (output.code, output.err.as_str()),
+            (Some(0), ""),
+            "{args:?}"
+        );
+        assert!(!output.out.contains("secret"), "{}", output.out);
+        let lines: Vec<&str> = output.out.lines().collect();
         assert_eq!(lines.len(), 6, "{lines:?}");
         assert!(lines[0].starts_with("KEY ") && lines[0].ends_with("EFFECT"));
     }
@@ -122,47 +126,47 @@ fn a_configuration_is_checked_key_by_key() {
 }
 
 #[test]
-fn everything_that_is_wrong_is_said_at_once_with_what_is_allowed() {
+fn check_config_reports_all_errors_with_allowed_values() {
     let dir = tempfile::tempdir().unwrap();
     let path = file(
         dir.path(),
         "wrong.properties",
         "node.id=9999\nnum.partitions=0\n",
     );
-    let said = fencepost(&["check-config", &path]);
-    assert_eq!(said.code, Some(2));
-    let lines: Vec<&str> = said.err.lines().collect();
+    let output = fencepost(&["check-config", &path]);
+    assert_eq!(output.code, Some(2));
+    let lines: Vec<&str> = output.err.lines().collect();
     assert_eq!(lines.len(), 2, "{lines:?}");
     assert!(lines[0].contains("node.id = \"9999\"") && lines[0].contains("from 0 to 8190"));
     assert!(lines[1].contains("num.partitions") && lines[1].contains("line 2"));
-    assert!(said.out.contains("num.partitions"), "{}", said.out);
-    for (args, says) in [
+    assert!(output.out.contains("num.partitions"), "{}", output.out);
+    for (args, message) in [
         (&["--override", "listeners=x"][..], "listeners"),
         (&["--log", "no=such=filter"], "logging.filter"),
         (&["--override", "x"], "key=value"),
         (&["/no/such/file.properties"], "/no/such/file.properties"),
     ] {
-        let said = fencepost(&[&["check-config"], args].concat());
-        assert_eq!(said.code, Some(2), "{args:?}");
-        assert!(said.err.contains(says), "{args:?}: {}", said.err);
+        let output = fencepost(&[&["check-config"], args].concat());
+        assert_eq!(output.code, Some(2), "{args:?}");
+        assert!(output.err.contains(message), "{args:?}: {}", output.err);
     }
     let listeners = "listeners=SSL://h:1,OUT://h:2,PLAINTEXT://0.0.0.0:3";
-    let said = fencepost(&["check-config", "--override", listeners]);
-    assert_eq!(said.code, Some(2));
-    let lines: Vec<&str> = said.err.lines().collect();
+    let output = fencepost(&["check-config", "--override", listeners]);
+    assert_eq!(output.code, Some(2));
+    let lines: Vec<&str> = output.err.lines().collect();
     assert_eq!(lines.len(), 2, "{lines:?}");
 }
 
 #[test]
-fn that_nothing_is_given_is_said() {
-    let said = fencepost(&["check-config"]).ok();
-    assert_eq!(said, "no keys are set; all have their default values\n");
+fn check_config_reports_that_no_keys_are_set() {
+    let output = fencepost(&["check-config"]).ok();
+    assert_eq!(output, "no keys are set; all have their default values\n");
     let rows = fencepost(&["check-config", "--format", "json"]).rows();
     assert!(rows.is_empty());
 }
 
 #[test]
-fn a_file_of_another_name_is_read_in_javas_form_when_told() {
+fn properties_flag_reads_any_file_as_java_properties() {
     let dir = tempfile::tempdir().unwrap();
     let path = file(dir.path(), "kafka.conf", "node.id: 4\n");
     assert_eq!(fencepost(&["check-config", &path]).code, Some(2));
@@ -171,7 +175,7 @@ fn a_file_of_another_name_is_read_in_javas_form_when_told() {
 }
 
 #[test]
-fn the_dump_says_where_every_value_comes_from() {
+fn config_dump_shows_the_origin_of_each_value() {
     let dir = tempfile::tempdir().unwrap();
     let text = "node.id=1\nnum.partitions=2\nfetch.max.bytes=2000\nmax.connections=9\n";
     let path = file(dir.path(), "server.properties", text);
@@ -218,7 +222,7 @@ fn the_dump_says_where_every_value_comes_from() {
 }
 
 #[test]
-fn a_key_is_explained() {
+fn config_explain_describes_a_key() {
     let text = fencepost(&["config", "explain", "broker.id", "--broker-id", "6"]).ok();
     for part in [
         "node.id: ",
@@ -241,16 +245,16 @@ fn a_key_is_explained() {
         "{}",
         unknown.err
     );
-    let of_topics = fencepost(&["config", "explain", "retention.ms"]);
-    assert_eq!(of_topics.code, Some(2));
+    let topic_config = fencepost(&["config", "explain", "retention.ms"]);
+    assert_eq!(topic_config.code, Some(2));
     assert!(
-        of_topics.err.contains("it is a topic config"),
+        topic_config.err.contains("it is a topic config"),
         "{}",
-        of_topics.err
+        topic_config.err
     );
 }
 
-fn started(dir: &Path, settings: &[&str]) -> Gateway {
+fn start_broker(dir: &Path, settings: &[&str]) -> Gateway {
     let options = GatewayOptions {
         overrides: settings
             .iter()
@@ -262,9 +266,9 @@ fn started(dir: &Path, settings: &[&str]) -> Gateway {
 }
 
 #[test]
-fn health_has_a_code_for_each_case() {
+fn health_has_an_exit_code_for_each_outcome() {
     let dir = tempfile::tempdir().unwrap();
-    let mut gateway = started(dir.path(), &[]);
+    let mut gateway = start_broker(dir.path(), &[]);
     let admin = gateway.admin_address();
     let live = fencepost(&["health", "--admin", &admin]).ok();
     assert_eq!(live, "CHECK  STATE  REASON\nlive   ok     -\n");
@@ -274,9 +278,9 @@ fn health_has_a_code_for_each_case() {
         rows.len() > 2 && rows.iter().all(|row| row["state"] == "ok"),
         "{rows:?}"
     );
-    let of_environment = with_env(&[("FENCEPOST_ADMIN_LISTEN", &admin)], &["health"]);
-    of_environment.ok();
-    // A Kafka port is no admin port.
+    let from_env = with_env(&[("FENCEPOST_ADMIN_LISTEN", &admin)], &["health"]);
+    from_env.ok();
+    // The Kafka port does not serve HTTP.
     let wrong = fencepost(&["health", "--admin", &gateway.address(), "--timeout", "2000"]);
     assert!(
         matches!(wrong.code, Some(3 | 4)),
@@ -285,18 +289,18 @@ fn health_has_a_code_for_each_case() {
         wrong.err
     );
     gateway.stop().unwrap();
-    let nobody = free_port().unwrap();
-    let address = format!("127.0.0.1:{}", nobody.number());
+    let unused = free_port().unwrap();
+    let address = format!("127.0.0.1:{}", unused.number());
     let gone = fencepost(&["health", "--ready", "--admin", &address]);
     assert_eq!(gone.code, Some(3), "{}", gone.err);
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
-    let late = fencepost(&["health", "--admin", &address, "--timeout", "200"]);
-    assert_eq!(late.code, Some(4), "{}", late.err);
+    let timed_out = fencepost(&["health", "--admin", &address, "--timeout", "200"]);
+    assert_eq!(timed_out.code, Some(4), "{}", timed_out.err);
 }
 
-/// An admin port that answers one request.
-fn answering(status: &str, body: &'static str) -> String {
+/// Starts a mock admin port that responds to one request, and returns its address.
+fn mock_admin(status: &str, body: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let head = format!(
@@ -314,16 +318,16 @@ fn answering(status: &str, body: &'static str) -> String {
 }
 
 #[test]
-fn what_is_wrong_with_a_broker_is_a_finding() {
+fn health_reports_failed_and_degraded_checks() {
     let body = "[+]workers ok\n[~]disk degraded: it is full\n[-]owner failed: gone\nnot ready\n";
-    let admin = answering("503 Service Unavailable", body);
-    let said = fencepost(&["health", "--ready", "--admin", &admin, "--format", "json"]);
-    assert_eq!(said.code, Some(1), "{}", said.err);
-    let rows: Vec<Value> = serde_json::from_str(&said.out).unwrap();
+    let admin = mock_admin("503 Service Unavailable", body);
+    let output = fencepost(&["health", "--ready", "--admin", &admin, "--format", "json"]);
+    assert_eq!(output.code, Some(1), "{}", output.err);
+    let rows: Vec<Value> = serde_json::from_str(&output.out).unwrap();
     let states: Vec<&Value> = rows.iter().map(|row| &row["state"]).collect();
     assert_eq!(states, ["ok", "degraded", "failed"]);
     assert_eq!(rows[2]["reason"], "gone");
-    let admin = answering(
+    let admin = mock_admin(
         "200 OK",
         "[+]workers ok\n[~]disk degraded: it is full\nready\n",
     );
@@ -332,30 +336,30 @@ fn what_is_wrong_with_a_broker_is_a_finding() {
             .ok()
             .contains("it is full")
     );
-    let admin = answering(
+    let admin = mock_admin(
         "503 Service Unavailable",
         "{\"detail\":\"no progress for 7 s\"}",
     );
-    let said = fencepost(&["health", "--admin", &admin]);
-    assert_eq!(said.code, Some(1));
-    assert!(said.out.contains("no progress for 7 s"), "{}", said.out);
-    let admin = answering("404 Not Found", "");
-    let said = fencepost(&["health", "--admin", &admin]);
-    assert_eq!(said.code, Some(1));
-    assert!(said.err.contains("404"), "{}", said.err);
+    let output = fencepost(&["health", "--admin", &admin]);
+    assert_eq!(output.code, Some(1));
+    assert!(output.out.contains("no progress for 7 s"), "{}", output.out);
+    let admin = mock_admin("404 Not Found", "");
+    let output = fencepost(&["health", "--admin", &admin]);
+    assert_eq!(output.code, Some(1));
+    assert!(output.err.contains("404"), "{}", output.err);
 }
 
 #[test]
-fn the_doctor_finds_an_address_that_leads_nowhere() {
+fn doctor_reports_an_unreachable_advertised_address() {
     let dir = tempfile::tempdir().unwrap();
-    let nobody = free_port().unwrap();
-    let gone = format!("127.0.0.1:{}", nobody.number());
-    let told = format!("advertised.listeners=PLAINTEXT://{gone}");
-    let gateway = started(dir.path(), &[&told]);
+    let unused = free_port().unwrap();
+    let gone = format!("127.0.0.1:{}", unused.number());
+    let advertised = format!("advertised.listeners=PLAINTEXT://{gone}");
+    let gateway = start_broker(dir.path(), &[&advertised]);
     let address = gateway.address();
-    let said = fencepost(&["doctor", &address, "--format", "json"]);
-    assert_eq!(said.code, Some(1), "{}", said.err);
-    let rows: Vec<Value> = serde_json::from_str(&said.out).unwrap();
+    let output = fencepost(&["doctor", &address, "--format", "json"]);
+    assert_eq!(output.code, Some(1), "{}", output.err);
+    let rows: Vec<Value> = serde_json::from_str(&output.out).unwrap();
     let failed: Vec<&Value> = rows.iter().filter(|row| row["state"] == "failed").collect();
     assert_eq!(failed.len(), 1, "{rows:?}");
     assert_eq!(failed[0]["check"], "broker 0");
@@ -370,9 +374,9 @@ fn the_doctor_finds_an_address_that_leads_nowhere() {
 }
 
 #[test]
-fn the_doctor_finds_nothing_wrong_with_a_broker_that_is_well() {
+fn doctor_passes_a_healthy_broker() {
     let dir = tempfile::tempdir().unwrap();
-    let gateway = started(dir.path(), &[]);
+    let gateway = start_broker(dir.path(), &[]);
     let (address, admin) = (gateway.address(), gateway.admin_address());
     let args = ["doctor", &address, "--admin", &admin, "--format", "json"];
     let rows = fencepost(&args).rows();
@@ -400,9 +404,9 @@ fn the_doctor_finds_nothing_wrong_with_a_broker_that_is_well() {
 }
 
 #[test]
-fn every_command_says_what_its_formats_have() {
-    // No broker is asked.
-    let nobody = format!("127.0.0.1:{}", free_port().unwrap().number());
+fn format_help_lists_the_fields_of_each_command() {
+    // `--format help` must work without a broker.
+    let unused = format!("127.0.0.1:{}", free_port().unwrap().number());
     for (args, field, column) in [
         (&["topic", "list"][..], "replicationFactor: number", "TOPIC"),
         (&["topic", "partitions", "t"][..], "isr: list", "ISR"),
@@ -425,25 +429,28 @@ fn every_command_says_what_its_formats_have() {
         ),
         (&["produce", "t"][..], "records: number", "LAST-OFFSET"),
     ] {
-        let more = ["--bootstrap-server", &nobody, "--format", "help"];
+        let more = ["--bootstrap-server", &unused, "--format", "help"];
         let args = [args, &more].concat();
-        let said = fencepost(&args).ok();
-        assert!(said.contains(&format!("\n  {field}\n")), "{args:?}: {said}");
-        let table = said.lines().find(|line| line.starts_with("table: "));
-        assert!(table.unwrap().contains(column), "{args:?}: {said}");
+        let output = fencepost(&args).ok();
+        assert!(
+            output.contains(&format!("\n  {field}\n")),
+            "{args:?}: {output}"
+        );
+        let table = output.lines().find(|line| line.starts_with("table: "));
+        assert!(table.unwrap().contains(column), "{args:?}: {output}");
     }
     for args in [
         &["health"][..],
-        &["doctor", &nobody][..],
+        &["doctor", &unused][..],
         &["config", "dump"][..],
         &["config", "explain", "listeners"][..],
         &["check-config"][..],
     ] {
         let args = [args, &["--format", "help"]].concat();
-        let said = fencepost(&args).ok();
-        assert!(said.contains("\ntable: "), "{args:?}: {said}");
+        let output = fencepost(&args).ok();
+        assert!(output.contains("\ntable: "), "{args:?}: {output}");
     }
-    let said = fencepost(&[
+    let output = fencepost(&[
         "store",
         "check",
         "--data-dir",
@@ -452,5 +459,5 @@ fn every_command_says_what_its_formats_have() {
         "help",
     ])
     .ok();
-    assert!(said.contains("\n  findings: list\n"), "{said}");
+    assert!(output.contains("\n  findings: list\n"), "{output}");
 }

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
 
-/// Runs the binary beside a `server.properties`; returns its exit code and its output, with single
-/// blanks.
+/// Runs the binary in a directory with `file` as `server.properties`. Returns its exit code and its
+/// output, with whitespace collapsed.
 fn run(arguments: &str, file: &[u8], env: &[(&str, &str)]) -> (i32, String) {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("server.properties"), file).unwrap();
@@ -77,14 +77,14 @@ fn files_that_kafka_starts_with_are_accepted() {
         (PROVIDERS.as_bytes(), "log.dirs /d/x file"),
         (PROVIDERS.as_bytes(), "num.partitions 7 file"),
     ] {
-        let (code, said) = run("check-config server.properties", file, &[("DATA", "/d")]);
+        let (code, output) = run("check-config server.properties", file, &[("DATA", "/d")]);
         assert!(
-            code == 0 && said.contains(expected),
-            "{expected}: {code}: {said}"
+            code == 0 && output.contains(expected),
+            "{expected}: {code}: {output}"
         );
     }
-    let (code, said) = run("check-config server.properties", PROVIDERS.as_bytes(), &[]);
-    assert!(code == 2 && said.contains("DATA is not set"), "{said}");
+    let (code, output) = run("check-config server.properties", PROVIDERS.as_bytes(), &[]);
+    assert!(code == 2 && output.contains("DATA is not set"), "{output}");
 }
 
 #[test]
@@ -126,25 +126,25 @@ fn variables_of_kafkas_images_take_effect() {
             "is overridden by flag --broker-id",
         ),
     ] {
-        let (code, said) = run(arguments, b"", env);
+        let (code, output) = run(arguments, b"", env);
         assert!(
-            code == 0 && said.contains(expected),
-            "{expected}: {code}: {said}"
+            code == 0 && output.contains(expected),
+            "{expected}: {code}: {output}"
         );
     }
 }
 
 #[test]
 fn a_mistyped_command_gets_a_suggestion() {
-    let (code, said) = run("topics list", b"", &[]);
+    let (code, output) = run("topics list", b"", &[]);
     assert!(
-        code == 2 && said.contains("Did you mean 'topic'?"),
-        "{said}"
+        code == 2 && output.contains("Did you mean 'topic'?"),
+        "{output}"
     );
 }
 
 #[test]
-fn a_new_volume_takes_cluster_id_and_ignores_what_file_systems_leave() {
+fn new_volume_uses_cluster_id_and_ignores_file_system_metadata() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     std::fs::create_dir_all(data.join(".zfs/snapshot")).unwrap();

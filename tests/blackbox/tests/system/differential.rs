@@ -8,7 +8,7 @@ use blackbox::differential::{ALL, load, run};
 async fn the_differences_are_exactly_the_known_ones() {
     let known = load().unwrap();
     let found = run(ALL).await.unwrap();
-    let played: Vec<&str> = ALL.iter().map(|vector| vector.id).collect();
-    let complaints = known.complaints(&played, &found);
+    let vector_ids: Vec<&str> = ALL.iter().map(|vector| vector.id).collect();
+    let complaints = known.mismatches(&vector_ids, &found);
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
 }

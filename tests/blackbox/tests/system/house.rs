@@ -28,9 +28,9 @@ fn compose_service(name: &str) -> serde_json::Value {
     services.remove(name).unwrap()
 }
 
-struct Stop(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Stop {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         self.0.kill().ok();
         self.0.wait().ok();
@@ -38,12 +38,12 @@ impl Drop for Stop {
 }
 
 /// Runs a command line with this machine's addresses and directories; it must become ready.
-fn serves(command: &[String], data: &Path) {
+fn assert_serves(command: &[String], data: &Path) {
     drop(start(command, &[], data));
 }
 
 /// Also returns its admin address.
-fn start(command: &[String], env: &[(String, String)], data: &Path) -> (Stop, String) {
+fn start(command: &[String], env: &[(String, String)], data: &Path) -> (KillOnDrop, String) {
     let token = data.with_extension("token");
     fs::write(&token, "0123456789abcdef\n").unwrap();
     let mut arguments = Vec::new();
@@ -72,7 +72,7 @@ fn start(command: &[String], env: &[(String, String)], data: &Path) -> (Stop, St
         .spawn()
         .unwrap();
     let stdout = child.stdout.take().unwrap();
-    let stop = Stop(child);
+    let stop = KillOnDrop(child);
     let mut line = String::new();
     BufReader::new(stdout).read_line(&mut line).unwrap();
     let addresses: serde_json::Value = serde_json::from_str(&line)
@@ -90,7 +90,7 @@ fn start(command: &[String], env: &[(String, String)], data: &Path) -> (Stop, St
 fn a_browser_can_sign_in_to_the_compose_console_across_restarts() {
     let (dir, mut service) = (tempfile::tempdir().unwrap(), compose_service("fencepost"));
     let command: Vec<String> = serde_json::from_value(service["command"].take()).unwrap();
-    serves(&command, &dir.path().join("data"));
+    assert_serves(&command, &dir.path().join("data"));
     let file = dir.path().join("data.new");
     assert_eq!(
         fs::metadata(&file).unwrap().permissions().mode() & 0o777,
@@ -216,14 +216,14 @@ fn volume_check_passes_a_local_directory_and_fails_two_unrelated_ones() {
             .arg(dirs[other].path())
             .output()
             .unwrap();
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert_eq!(output.status.code(), Some(code), "{said}");
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{text}");
         assert!(
-            said.split_whitespace()
+            text.split_whitespace()
                 .collect::<Vec<_>>()
                 .join(" ")
                 .contains(row),
-            "{said}"
+            "{text}"
         );
         assert_eq!(fs::read_dir(dirs[0].path()).unwrap().count(), 0);
     }
@@ -234,7 +234,7 @@ fn the_images_command_serves() {
     let text = fs::read_to_string(repository().join("Dockerfile")).unwrap();
     assert_eq!(instruction(&text, "ENTRYPOINT"), ["entrypoint.sh"]);
     let data = tempfile::tempdir().unwrap();
-    serves(&instruction(&text, "CMD"), &data.path().join("data"));
+    assert_serves(&instruction(&text, "CMD"), &data.path().join("data"));
 }
 
 #[test]
@@ -289,8 +289,8 @@ fn the_manuals_containers_serve() {
         let data = tempfile::tempdir().unwrap();
         let data = data.path().join("data");
         match &words[image + 1..] {
-            [] => serves(&instruction(&dockerfile, "CMD"), &data),
-            command => serves(command, &data),
+            [] => assert_serves(&instruction(&dockerfile, "CMD"), &data),
+            command => assert_serves(command, &data),
         }
     }
 }
@@ -301,8 +301,8 @@ fn the_compose_command_serves() {
     let command: Vec<String> = serde_json::from_value(service["command"].clone()).unwrap();
     assert_eq!(command[0], "serve", "{command:?}");
     let data = tempfile::tempdir().unwrap();
-    serves(&command, &data.path().join("data"));
-    // What it serves is reachable, and outlives the container.
+    assert_serves(&command, &data.path().join("data"));
+    // The broker's ports are published, and its data outlives the container.
     assert_eq!(service["build"], ".");
     assert_eq!(
         service["ports"],
@@ -330,5 +330,5 @@ fn the_systemd_units_command_serves() {
     assert!(unit.contains("\nStateDirectory=fencepost\n"));
     assert!(line.contains("--data-dir /var/lib/fencepost "), "{line}");
     let data = tempfile::tempdir().unwrap();
-    serves(&command, &data.path().join("data"));
+    assert_serves(&command, &data.path().join("data"));
 }

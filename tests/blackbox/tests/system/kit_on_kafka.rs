@@ -1,4 +1,4 @@
-//! The kit judged by Apache Kafka: what fails here is the kit's fault. Needs Maven and Java.
+//! Runs the test kit against Apache Kafka, so a failure is a bug in the kit. Needs Maven and Java.
 
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ fn transactions(address: &str, version: u8) {
     .unwrap();
     assert!(ran.requests > 0 && ran.latency_ms.p50 > 0.0, "{ran:?}");
     let offsets = ran.all_records / 2 * 3;
-    // Kafka writes markers behind its answers.
+    // Kafka writes the markers after it responds to EndTxn.
     let mut found = 0;
     let decided = poll_until(Duration::from_mins(2), Duration::from_millis(50), || {
         found = load(address, &format!("fetch {shape} --verify"))
@@ -112,7 +112,7 @@ fn transactions(address: &str, version: u8) {
 
 #[tokio::test]
 #[ignore = "stage kafka: needs a JVM"]
-async fn the_raw_client_hides_no_answer() {
+async fn raw_client_returns_responses_unchanged() {
     let node = tokio::task::spawn_blocking(|| KafkaNode::start(&OracleOptions::default()));
     let node = node.await.unwrap().unwrap();
     let mut client = RawClient::connect(node.address()).await.unwrap();
@@ -139,11 +139,11 @@ async fn the_raw_client_hides_no_answer() {
         spec.build()
     };
     for (sequence, code, offset) in [(0, 0, 0), (0, 0, 0), (2, 0, 2), (9, 45, -1)] {
-        let answer = ops::produce(&mut client, "t", 0, batch(sequence))
+        let response = ops::produce(&mut client, "t", 0, batch(sequence))
             .await
             .unwrap();
         assert_eq!(
-            (answer.error_code, answer.base_offset),
+            (response.error_code, response.base_offset),
             (code, offset),
             "{sequence}"
         );
@@ -155,7 +155,7 @@ async fn the_raw_client_hides_no_answer() {
         [4]
     );
 
-    // A frame that is no request closes the connection.
+    // A frame that is not a valid request closes the connection.
     client.send_frame(&[0xff; 16]).await.unwrap();
     assert!(client.receive_frame().await.unwrap().is_none());
 }

@@ -1,5 +1,5 @@
-//! Data directories that released versions wrote open whole. `tests/fixtures/write.py` has their
-//! contents.
+//! Data directories written by released versions open without data loss. `tests/fixtures/write.py`
+//! defines their contents.
 
 use std::path::Path;
 use std::process::Command;
@@ -47,12 +47,12 @@ fn read(gateway: &Gateway, arguments: &str) -> String {
     gateway.command(&arguments, "").unwrap()
 }
 
-async fn opens_whole(archive: &str, store: &str) {
+async fn assert_opens_intact(archive: &str, store: &str) {
     let (gateway, _dir) = open(archive, store);
-    is_whole(gateway).await;
+    assert_intact(gateway).await;
 }
 
-async fn is_whole(mut gateway: Gateway) {
+async fn assert_intact(mut gateway: Gateway) {
     assert_eq!(read(&gateway, "orders -p 0"), "0:a=plain,1:b=committed,");
     assert_eq!(
         read(&gateway, "orders -p 0 --isolation read_uncommitted"),
@@ -85,8 +85,8 @@ async fn is_whole(mut gateway: Gateway) {
         let response = http::get(&gateway.admin_address(), "/api/v1/transactions/open");
         response.unwrap().json()["state"] == "CompleteCommit"
     };
-    let (patience, pace) = (Duration::from_mins(1), Duration::from_millis(20));
-    assert!(poll_until(patience, pace, complete));
+    let (timeout, interval) = (Duration::from_mins(1), Duration::from_millis(20));
+    assert!(poll_until(timeout, interval, complete));
 
     gateway
         .command("produce orders -p 0 -k f", "new\n")
@@ -104,13 +104,13 @@ async fn is_whole(mut gateway: Gateway) {
 }
 
 #[tokio::test]
-async fn the_journal_of_5ce46b4() {
-    opens_whole("5ce46b4/journal.tar.gz", "sled:").await;
+async fn journal_of_5ce46b4_opens_intact() {
+    assert_opens_intact("5ce46b4/journal.tar.gz", "sled:").await;
 }
 
 #[tokio::test]
-async fn layout_kv_of_5ce46b4() {
-    opens_whole("5ce46b4/kv.tar.gz", "sled:?layout=kv").await;
+async fn layout_kv_of_5ce46b4_opens_intact() {
+    assert_opens_intact("5ce46b4/kv.tar.gz", "sled:?layout=kv").await;
 }
 
 #[tokio::test]
@@ -132,7 +132,7 @@ async fn consumer_groups_and_mirror_topics_of_48de67d() {
     assert_eq!(configs.configs[0].value.as_deref(), Some("60000"));
     let configs = gateway.command("topic configs copy", "").unwrap();
     assert!(configs.contains("cluster/topic"), "{configs}");
-    is_whole(gateway).await;
+    assert_intact(gateway).await;
 }
 
 #[tokio::test]
@@ -142,12 +142,12 @@ async fn a_released_volume_grows_into_a_cluster() {
     options.args = ["--broker-id", "1"].map(str::to_owned).into();
     let second = Gateway::start(&dir.path().join("data"), &options).unwrap();
     assert!(first.stop().unwrap().success());
-    is_whole(second).await;
+    assert_intact(second).await;
 }
 
 #[tokio::test]
 async fn volume_format_2() {
-    opens_whole("volume-2/journal.tar.gz", "sled:").await;
+    assert_opens_intact("volume-2/journal.tar.gz", "sled:").await;
 }
 
 #[tokio::test]
@@ -159,7 +159,7 @@ async fn postgres_format_1() {
     restore.args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f"]);
     let restored = restore.arg(server.path("dump/store.sql")).output().unwrap();
     assert!(restored.status.success(), "{restored:?}");
-    opens_whole("postgres-1/volume.tar.gz", &server.url("fixture")).await;
+    assert_opens_intact("postgres-1/volume.tar.gz", &server.url("fixture")).await;
     let values = "SELECT convert_from(value, 'UTF8') FROM fixture.records('prices', 0)";
     assert_eq!(server.sql(values).unwrap(), "2\n3\n4");
 }
@@ -180,5 +180,5 @@ async fn s3_format_1() {
         let upload = ["-T", &*dump.join(name).display().to_string()];
         server.curl(&format!("fixture/{name}"), &upload).unwrap();
     }
-    opens_whole("s3-1/volume.tar.gz", &server.url("fixture")).await;
+    assert_opens_intact("s3-1/volume.tar.gz", &server.url("fixture")).await;
 }

@@ -1,7 +1,7 @@
-//! Far more is written than is kept, with readers attached: the disk holds what retention keeps and
-//! little more, and who reads what is gone is told so.
+//! Writes far more than retention keeps, with consumers attached. Disk usage must stay close to the
+//! retention limit, and a fetch of deleted offsets must get `OFFSET_OUT_OF_RANGE (1)`.
 //!
-//! 2 GB through a limit of 100 MB; `SPACE_GB=20` writes that many through a twentieth of them.
+//! Writes 2 GB with a limit of 100 MB. `SPACE_GB=20` writes 20 GB; the limit is a twentieth.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
@@ -20,23 +20,23 @@ use parking_lot::Mutex;
 
 const TOPIC: &str = "through";
 const PARTITIONS: i32 = 2;
-/// Bytes of a batch, about.
-const BATCH: u64 = 1_000_000;
+/// The approximate size of a batch.
+const BATCH_BYTES: u64 = 1_000_000;
 const FIRST_MS: i64 = 1_700_000_000_000;
 
-/// How much goes through how little.
+/// The bytes to write, and the retention limit.
 #[derive(Debug, Clone, Copy)]
 struct Size {
     total: u64,
     limit: u64,
-    /// Of the store's files.
+    /// The size of the store's journal files.
     journal_segment: u64,
-    /// Writers wait while more of the disk is in use: how fast a small machine is does not matter.
+    /// Producers pause while disk usage exceeds this, so that the machine's speed does not matter.
     wait_above: Option<u64>,
 }
 
 impl Size {
-    fn of_environment() -> Self {
+    fn from_env() -> Self {
         match std::env::var("SPACE_GB") {
             Ok(value) => {
                 let total: u64 =
@@ -52,33 +52,33 @@ impl Size {
                 total: 2_000_000_000,
                 limit: 100_000_000,
                 journal_segment: 8 << 20,
-                // From here one step of both writers, new files and copies of old ones are within
-                // the bound.
+                // Leaves space within the bound for one step of both producers, new files, and
+                // copies of old files.
                 wait_above: Some(133_000_000),
             },
         }
     }
 
-    /// Bytes of the disk that may be in use.
+    /// The maximum disk usage allowed, in bytes.
     fn bound(self) -> u64 {
-        // Nobody waits where segments are large: what is written meanwhile is a part of one.
+        // Producers do not pause with large segments: they overshoot by less than one segment.
         let segments = if self.wait_above.is_some() { 4 } else { 2 };
         self.limit * 13 / 10 + segments * self.journal_segment
     }
 }
 
-/// One partition as its writer and its readers know it.
+/// The state of one partition, shared by its producer and its consumers.
 #[derive(Debug, Default)]
 struct Log {
     /// CRC-32C of each batch, by its offset: a batch has one record.
     sent: Mutex<Vec<u32>>,
-    /// Where the log begins, as the broker said last.
+    /// The last log start offset that the broker returned.
     start: AtomicI64,
     done: AtomicBool,
 }
 
 impl Log {
-    /// A stored batch is the one that was sent, where it belongs.
+    /// Checks that a fetched batch is the one that was produced at its offset.
     fn check(&self, stored: &Stored) {
         let offset = usize::try_from(stored.base).unwrap();
         assert_eq!(stored.base, stored.last);
@@ -88,7 +88,7 @@ impl Log {
 }
 
 fn batch(partition: i32, offset: i64) -> Bytes {
-    let mut value = vec![b'x'; usize::try_from(BATCH).unwrap() - 100];
+    let mut value = vec![b'x'; usize::try_from(BATCH_BYTES).unwrap() - 100];
     value[..8].copy_from_slice(&offset.to_be_bytes());
     value[8] = u8::try_from(partition).unwrap();
     let spec = BatchSpec {
@@ -99,8 +99,8 @@ fn batch(partition: i32, offset: i64) -> Bytes {
     spec.build()
 }
 
-/// Bytes that a tree takes on the disk, also what is allocated ahead. What goes meanwhile is not
-/// counted, nor the room that is held for deletions, which is given up when it is needed.
+/// The disk usage of a directory tree, including preallocated space. Skips files that are deleted
+/// during the scan, and the disk reserve for deletions, which the broker releases when needed.
 fn disk_use(dir: &Path) -> u64 {
     let mut sum = 0;
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -120,39 +120,39 @@ fn disk_use(dir: &Path) -> u64 {
     sum
 }
 
-/// Who appends to a partition, and how much.
+/// The producer of one partition.
 struct Writer {
     address: String,
     data_dir: PathBuf,
     log: Arc<Log>,
     partition: i32,
-    /// Batches.
+    /// Batches to produce.
     count: i64,
     /// Batches that retention may keep.
     keep: i64,
-    /// Batches between two looks at what it keeps.
+    /// Batches between two checks of retention's progress.
     step: i64,
     wait_above: Option<u64>,
 }
 
 impl Writer {
-    /// Appends; waits now and then until retention has done its work.
+    /// Produces all batches, and periodically waits for retention to catch up.
     async fn write(self) {
         let mut client = RawClient::connect(&self.address).await.unwrap();
-        let mut pace = tokio::time::interval(Duration::from_millis(5));
+        let mut ticker = tokio::time::interval(Duration::from_millis(5));
         for offset in 0..self.count {
             let batch = batch(self.partition, offset);
             let crc = u32::from_be_bytes(batch[CRC_AT..CRC_FROM].try_into().unwrap());
             self.log.sent.lock().push(crc);
-            let answer = ops::produce(&mut client, TOPIC, self.partition, batch).await;
-            let answer = answer.unwrap();
-            assert_eq!((answer.error_code, answer.base_offset), (0, offset));
+            let response = ops::produce(&mut client, TOPIC, self.partition, batch).await;
+            let response = response.unwrap();
+            assert_eq!((response.error_code, response.base_offset), (0, offset));
             if offset % self.step != 0 {
                 continue;
             }
             let mut waits = 0;
             loop {
-                let start = start(&mut client, self.partition).await;
+                let start = log_start_offset(&mut client, self.partition).await;
                 self.log.start.store(start, Ordering::SeqCst);
                 let full = |limit| disk_use(&self.data_dir) > limit;
                 if offset - start <= self.keep && !self.wait_above.is_some_and(full) {
@@ -164,7 +164,7 @@ impl Writer {
                     waits < 24_000,
                     "{offset}: nothing goes; the log begins at {start}, {used} bytes are in use"
                 );
-                pace.tick().await;
+                ticker.tick().await;
             }
         }
         self.log.done.store(true, Ordering::SeqCst);
@@ -172,37 +172,37 @@ impl Writer {
 }
 
 /// The first offset of a partition.
-async fn start(client: &mut RawClient, partition: i32) -> i64 {
+async fn log_start_offset(client: &mut RawClient, partition: i32) -> i64 {
     let starts = ops::list_offsets(client, TOPIC, PARTITIONS, ops::EARLIEST).await;
     starts.unwrap()[usize::try_from(partition).unwrap()]
 }
 
-/// What a reader saw.
+/// The batches and errors that a consumer received.
 #[derive(Debug, Default)]
-struct Seen {
+struct ReadStats {
     batches: u64,
     out_of_range: u64,
 }
 
-/// Reads on from where it is. `behind`: after each answer it waits until that place is gone.
-async fn read(address: String, log: Arc<Log>, partition: i32, behind: bool) -> Seen {
+/// Consumes in order. With `lagging`, waits before each fetch until its offset has been deleted.
+async fn read(address: String, log: Arc<Log>, partition: i32, lagging: bool) -> ReadStats {
     let mut client = RawClient::connect(&address).await.unwrap();
-    let mut pace = tokio::time::interval(Duration::from_millis(5));
-    let mut seen = Seen::default();
+    let mut ticker = tokio::time::interval(Duration::from_millis(5));
+    let mut stats = ReadStats::default();
     let mut next = 0;
     loop {
         let done = log.done.load(Ordering::SeqCst);
-        let gone = log.start.load(Ordering::SeqCst) > next;
-        if behind && !gone && !done {
-            pace.tick().await;
+        let is_deleted = log.start.load(Ordering::SeqCst) > next;
+        if lagging && !is_deleted && !done {
+            ticker.tick().await;
             continue;
         }
-        let answers = fetch(&mut client, TOPIC, &[(partition, next)], 100, 4 << 20).await;
-        let answer = answers.unwrap().remove(0);
-        if answer.error_code == 1 {
-            seen.out_of_range += 1;
-            assert!(answer.records.is_empty());
-            let start = start(&mut client, partition).await;
+        let responses = fetch(&mut client, TOPIC, &[(partition, next)], 100, 4 << 20).await;
+        let response = responses.unwrap().remove(0);
+        if response.error_code == 1 {
+            stats.out_of_range += 1;
+            assert!(response.records.is_empty());
+            let start = log_start_offset(&mut client, partition).await;
             assert!(
                 start > next,
                 "{next} is out of a log that begins at {start}"
@@ -210,49 +210,49 @@ async fn read(address: String, log: Arc<Log>, partition: i32, behind: bool) -> S
             next = start;
             continue;
         }
-        assert_eq!(answer.error_code, 0);
-        assert!(!gone, "{next} lies before the start of the log");
-        let found = batches(&answer.records).unwrap();
+        assert_eq!(response.error_code, 0);
+        assert!(!is_deleted, "{next} lies before the start of the log");
+        let found = batches(&response.records).unwrap();
         for stored in &found {
             assert_eq!(stored.base, next);
             log.check(stored);
             next = stored.last + 1;
-            seen.batches += 1;
+            stats.batches += 1;
         }
-        if done && (behind || found.is_empty()) {
-            return seen;
+        if done && (lagging || found.is_empty()) {
+            return stats;
         }
     }
 }
 
-/// Reads the first batch that there is, again and again: the one that goes next.
-async fn read_the_oldest(address: String, log: Arc<Log>, partition: i32) -> Seen {
+/// Repeatedly fetches the oldest batch, which retention deletes next.
+async fn read_the_oldest(address: String, log: Arc<Log>, partition: i32) -> ReadStats {
     let mut client = RawClient::connect(&address).await.unwrap();
-    let mut pace = tokio::time::interval(Duration::from_millis(2));
-    let mut seen = Seen::default();
+    let mut ticker = tokio::time::interval(Duration::from_millis(2));
+    let mut stats = ReadStats::default();
     while !log.done.load(Ordering::SeqCst) {
-        pace.tick().await;
+        ticker.tick().await;
         let next = log.start.load(Ordering::SeqCst);
-        let answers = fetch(&mut client, TOPIC, &[(partition, next)], 0, 1 << 20).await;
-        let answer = answers.unwrap().remove(0);
-        match answer.error_code {
-            1 => seen.out_of_range += 1,
+        let responses = fetch(&mut client, TOPIC, &[(partition, next)], 0, 1 << 20).await;
+        let response = responses.unwrap().remove(0);
+        match response.error_code {
+            1 => stats.out_of_range += 1,
             0 => {
-                for stored in batches(&answer.records).unwrap() {
+                for stored in batches(&response.records).unwrap() {
                     log.check(&stored);
-                    seen.batches += 1;
+                    stats.batches += 1;
                 }
             }
             code => panic!("{code} at {next}"),
         }
     }
-    seen
+    stats
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "stage space: writes 2 GB"]
-async fn far_more_than_is_kept_goes_through_a_small_disk() {
-    let size = Size::of_environment();
+async fn retention_bounds_disk_usage_under_sustained_writes() {
+    let size = Size::from_env();
     let dir = tempfile::tempdir().unwrap();
     let data_dir = dir.path().join("data");
     let options = GatewayOptions {
@@ -288,7 +288,7 @@ async fn far_more_than_is_kept_goes_through_a_small_disk() {
     let began = now();
     let mut writers = Vec::new();
     let mut readers = Vec::new();
-    let batches_of = |bytes: u64| i64::try_from(bytes / BATCH).unwrap();
+    let batches_of = |bytes: u64| i64::try_from(bytes / BATCH_BYTES).unwrap();
     for partition in 0..PARTITIONS {
         let log = Arc::new(Log::default());
         let address = gateway.address();
@@ -325,11 +325,11 @@ async fn far_more_than_is_kept_goes_through_a_small_disk() {
     let seconds = began.elapsed().as_secs_f64();
     stop.store(true, Ordering::SeqCst);
     watcher.join().unwrap();
-    let mut kinds: [Seen; 3] = Default::default();
+    let mut kinds: [ReadStats; 3] = Default::default();
     for (number, reader) in readers.into_iter().enumerate() {
-        let seen = reader.await.unwrap();
-        kinds[number % 3].batches += seen.batches;
-        kinds[number % 3].out_of_range += seen.out_of_range;
+        let stats = reader.await.unwrap();
+        kinds[number % 3].batches += stats.batches;
+        kinds[number % 3].out_of_range += stats.out_of_range;
     }
     let used = used.load(Ordering::SeqCst);
     println!(
@@ -340,8 +340,8 @@ async fn far_more_than_is_kept_goes_through_a_small_disk() {
         size.bound() / 1_000_000,
     );
     assert!(used <= size.bound(), "{used} bytes");
-    let [_, behind, oldest] = kinds;
-    assert!(behind.out_of_range >= 1, "{behind:?}");
+    let [_, lagging, oldest] = kinds;
+    assert!(lagging.out_of_range >= 1, "{lagging:?}");
     assert!(oldest.batches > 0, "{oldest:?}");
     let log = gateway.log().unwrap();
     let bad: BTreeSet<&str> = log

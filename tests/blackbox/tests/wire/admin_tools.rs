@@ -36,7 +36,7 @@ async fn acl_requests_get_security_disabled() {
 }
 
 #[tokio::test]
-async fn there_are_no_quotas_and_no_users() {
+async fn quotas_and_scram_users_are_empty() {
     let target = Target::shared();
     let mut client = target.connect().await;
     let quotas = client

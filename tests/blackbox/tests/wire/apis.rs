@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 use crate::kit::{Target, on_kafka, text};
 
 /// API key, lowest version and highest version of every supported API.
-pub(crate) const SERVED: [(i16, i16, i16); 52] = [
+pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 52] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 10),
@@ -72,7 +72,7 @@ fn versions_request(name: &str, version: &str) -> ApiVersionsRequest {
 }
 
 #[tokio::test]
-async fn a07_versions_are_advertised_as_clients_need_them() {
+async fn api_versions_advertises_the_supported_ranges() {
     let target = Target::shared();
     let mut client = target.connect().await;
     for version in 0..=4 {
@@ -85,7 +85,7 @@ async fn a07_versions_are_advertised_as_clients_need_them() {
             .map(|api| (api.api_key, api.min_version, api.max_version))
             .collect();
         assert_eq!(got.len(), response.api_keys.len(), "no key twice");
-        for row in SERVED {
+        for row in SUPPORTED_APIS {
             let (key, min, max) = row;
             if [2, 8, 9, 27, 35].contains(&key) && on_kafka() {
                 // Kafka supports one more version than the protocol library has a schema for.
@@ -98,7 +98,7 @@ async fn a07_versions_are_advertised_as_clients_need_them() {
             assert!(![4, 5, 6, 7, 52, 56, 71, 72].contains(key), "{key}");
         }
         if !on_kafka() {
-            assert_eq!(got, SERVED.into(), "nothing that is not served");
+            assert_eq!(got, SUPPORTED_APIS.into(), "nothing that is not served");
         }
         if version >= 3 {
             assert!(response.finalized_features_epoch >= 0);
@@ -107,7 +107,7 @@ async fn a07_versions_are_advertised_as_clients_need_them() {
 }
 
 #[tokio::test]
-async fn everything_advertised_is_answered_at_both_ends() {
+async fn produce_and_fetch_work_at_lowest_and_highest_versions() {
     let target = Target::shared();
     let mut client = target.with_topic("ends", 1).await;
     for version in [3, 13] {
@@ -126,9 +126,9 @@ async fn everything_advertised_is_answered_at_both_ends() {
             request.topics[0].topic_id = crate::idempotence::topic_id(&mut client, "ends").await;
         }
         let response = client.call(&request, version).await.unwrap();
-        let answer = &crate::reading::partitions(&response)[0];
-        assert_eq!(answer.error_code, 0, "Fetch v{version}");
-        assert_eq!(answer.high_watermark, 2);
+        let partition = &crate::reading::partitions(&response)[0];
+        assert_eq!(partition.error_code, 0, "Fetch v{version}");
+        assert_eq!(partition.high_watermark, 2);
     }
 }
 
@@ -151,7 +151,7 @@ async fn software_names_follow_kafkas_pattern() {
     }
 }
 
-fn find(key: &str, key_type: i8, version: i16) -> FindCoordinatorRequest {
+fn find_coordinator_request(key: &str, key_type: i8, version: i16) -> FindCoordinatorRequest {
     let request = FindCoordinatorRequest::default().with_key_type(key_type);
     if version >= 4 {
         request.with_coordinator_keys(vec![text(key), text("another")])
@@ -161,12 +161,12 @@ fn find(key: &str, key_type: i8, version: i16) -> FindCoordinatorRequest {
 }
 
 #[tokio::test]
-async fn unknown_kinds_of_coordinator_are_refused() {
+async fn unknown_coordinator_key_types_are_rejected() {
     let target = Target::shared();
     let mut client = target.connect().await;
     for (version, key_type) in [(1, 2), (5, 2), (3, 9), (6, -1)] {
         let response = client
-            .call(&find("x", key_type, version), version)
+            .call(&find_coordinator_request("x", key_type, version), version)
             .await
             .unwrap();
         let codes: Vec<i16> = if version >= 4 {
@@ -181,7 +181,7 @@ async fn unknown_kinds_of_coordinator_are_refused() {
     }
 }
 
-fn init(id: Option<&str>, producer_id: i64, producer_epoch: i16) -> InitProducerIdRequest {
+fn init_request(id: Option<&str>, producer_id: i64, producer_epoch: i16) -> InitProducerIdRequest {
     InitProducerIdRequest::default()
         .with_transactional_id(id.map(|id| TransactionalId(text(id))))
         .with_transaction_timeout_ms(60_000)
@@ -205,7 +205,7 @@ async fn producer_ids_are_fresh_on_every_connection() {
     // Without a transactional ID, the request's producer ID, epoch and timeout are ignored.
     for version in 0..=5 {
         let (id, epoch) = if version >= 3 { (77, 3) } else { (-1, -1) };
-        let request = init(None, id, epoch).with_transaction_timeout_ms(-7);
+        let request = init_request(None, id, epoch).with_transaction_timeout_ms(-7);
         let response = clients[0].call(&request, version).await.unwrap();
         assert_eq!((response.error_code, response.producer_epoch), (0, 0));
         assert!(seen.insert(response.producer_id.0), "v{version}");
@@ -213,7 +213,7 @@ async fn producer_ids_are_fresh_on_every_connection() {
 }
 
 #[tokio::test]
-async fn t04_init_producer_id_refusals() {
+async fn invalid_init_producer_id_requests_are_rejected() {
     let target = Target::shared();
     let mut client = target.connect().await;
     ops::init_producer_id(&mut client).await.unwrap();
@@ -224,7 +224,7 @@ async fn t04_init_producer_id_refusals() {
         (None, -1, 5, 4, 42),
         (Some("t"), 5, -1, 4, 42),
     ] {
-        let request = init(id, producer_id, epoch);
+        let request = init_request(id, producer_id, epoch);
         let response = client.call(&request, version).await.unwrap();
         let got = (
             response.error_code,

@@ -3,7 +3,7 @@
 use bytes::BufMut;
 
 use crate::kit::Target;
-use crate::malformed::{Row, Seen, request, run};
+use crate::malformed::{Outcome, Row, request, run};
 
 /// Appends a string with its length in two bytes.
 fn put_string(bytes: &mut Vec<u8>, text: &str) {
@@ -61,8 +61,8 @@ fn heartbeat_v4(group: &[u8]) -> Vec<u8> {
 }
 
 fn lengths() -> Vec<Row> {
-    let closed = |name, bytes| Row::new(name, bytes, Seen::Closed);
-    let answered = |name, bytes| Row::new(name, bytes, Seen::Answered(vec![77]));
+    let closed = |name, bytes| Row::new(name, bytes, Outcome::Closed);
+    let responded = |name, bytes| Row::new(name, bytes, Outcome::Responses(vec![77]));
     let mut short_name = Vec::new();
     put_string(&mut short_name, "abc");
     let mut rows = vec![
@@ -73,14 +73,14 @@ fn lengths() -> Vec<Row> {
         closed("an array of 2^31-1", metadata_v1(i32::MAX, &short_name)),
         closed("a topic name null", metadata_v1(1, &[0xff, 0xff])),
         closed("a group null, Heartbeat v4", heartbeat_v4(&[0])),
-        answered("a group empty, Heartbeat v4", heartbeat_v4(&[1])),
+        responded("a group empty, Heartbeat v4", heartbeat_v4(&[1])),
         closed("Produce, topics null", produce_v3(-1)),
         closed("Produce, topics 2^31-1", produce_v3(i32::MAX)),
-        answered(
+        responded(
             "a compact array of 2^32-1 that may be null",
             metadata_v9(&[0xff, 0xff, 0xff, 0xff, 0x0f], [0; 3], NO_TAGS),
         )
-        .ours("length-beyond-31-bits", Seen::Closed),
+        .ours("length-beyond-31-bits", Outcome::Closed),
         closed(
             "a compact array of 2^32-1",
             request(10, 4, true, &[0, 0xff, 0xff, 0xff, 0xff, 0x0f, 0]),
@@ -93,34 +93,34 @@ fn lengths() -> Vec<Row> {
             "a compact array of 100",
             metadata_v9(&[101, 4, b'a'], [0; 3], NO_TAGS),
         ),
-        answered("array length -1", metadata_v1(-1, &[])),
-        answered("array length -2", metadata_v1(-2, &[])),
-        answered("bytes left over, v1", metadata_v1(0, &[1, 2, 3])),
-        answered(
+        responded("array length -1", metadata_v1(-1, &[])),
+        responded("array length -2", metadata_v1(-2, &[])),
+        responded("bytes left over, v1", metadata_v1(0, &[1, 2, 3])),
+        responded(
             "bytes left over, v9",
             metadata_v9(NO_TOPICS, [0; 3], &[0, 9]),
         ),
-        answered("bool 2", metadata_v9(NO_TOPICS, [2, 0xff, 0], NO_TAGS)),
+        responded("bool 2", metadata_v9(NO_TOPICS, [2, 0xff, 0], NO_TAGS)),
     ];
     let mut find = Vec::new();
     find.put_i16(2);
     find.put_slice(&[0xff, 0xfe]);
     find.put_i8(0);
-    let not_utf8 = answered("a group that is not UTF-8", request(10, 1, false, &find));
-    rows.push(not_utf8.ours("text-not-utf8", Seen::Closed));
+    let not_utf8 = responded("a group that is not UTF-8", request(10, 1, false, &find));
+    rows.push(not_utf8.ours("text-not-utf8", Outcome::Closed));
     rows
 }
 
 fn tags() -> Vec<Row> {
-    let closed = |name, bytes| Row::new(name, bytes, Seen::Closed);
-    let answered = |name, bytes| Row::new(name, bytes, Seen::Answered(vec![77]));
+    let closed = |name, bytes| Row::new(name, bytes, Outcome::Closed);
+    let responded = |name, bytes| Row::new(name, bytes, Outcome::Responses(vec![77]));
     let body = |tags: &[u8]| metadata_v9(NO_TOPICS, [0; 3], tags);
     vec![
-        answered("an unknown tag", body(&[1, 99, 3, 1, 2, 3])),
-        answered("a tag twice", body(&[2, 99, 1, 1, 99, 1, 2])),
-        answered("tags out of order", body(&[2, 99, 1, 1, 5, 1, 2])),
-        answered("an unknown tag in the header", header_tags(&[1, 99, 1, 7])),
-        answered("a tag twice in the header", header_tags(&[2, 9, 0, 9, 0])),
+        responded("an unknown tag", body(&[1, 99, 3, 1, 2, 3])),
+        responded("a tag twice", body(&[2, 99, 1, 1, 99, 1, 2])),
+        responded("tags out of order", body(&[2, 99, 1, 1, 5, 1, 2])),
+        responded("an unknown tag in the header", header_tags(&[1, 99, 1, 7])),
+        responded("a tag twice in the header", header_tags(&[2, 9, 0, 9, 0])),
         closed("a tag beyond the body", body(&[1, 99, 100, 1])),
         closed(
             "a tag of 2^32-1",
@@ -143,14 +143,14 @@ fn amplifiers() -> Vec<Row> {
         Row::new(
             "10,000 empty topic names",
             metadata_v1(few, &vec![0; 2 * 10_000]),
-            Seen::Answered(vec![77]),
+            Outcome::Responses(vec![77]),
         ),
         Row::new(
             "200,000 empty topic names",
             metadata_v1(200_000, &empty_names),
-            Seen::Answered(vec![77]),
+            Outcome::Responses(vec![77]),
         )
-        .ours("elements-of-a-frame", Seen::Closed),
+        .ours("elements-of-a-frame", Outcome::Closed),
         Row::new(
             "a compact array of 200,000 and half of them",
             metadata_v9(
@@ -158,22 +158,22 @@ fn amplifiers() -> Vec<Row> {
                 [0; 3],
                 &[],
             ),
-            Seen::Closed,
+            Outcome::Closed,
         ),
     ]
 }
 
 #[tokio::test]
 async fn lengths_of_strings_and_arrays() {
-    run(&Target::alone(), &lengths()).await;
+    run(&Target::exclusive(), &lengths()).await;
 }
 
 #[tokio::test]
 async fn tagged_fields() {
-    run(&Target::alone(), &tags()).await;
+    run(&Target::exclusive(), &tags()).await;
 }
 
 #[tokio::test]
-async fn small_frames_stay_small() {
-    run(&Target::alone(), &amplifiers()).await;
+async fn small_frames_do_not_cause_large_allocations() {
+    run(&Target::exclusive(), &amplifiers()).await;
 }

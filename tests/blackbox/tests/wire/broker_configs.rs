@@ -9,15 +9,15 @@ use kafka_protocol::messages::{
 };
 
 use crate::configs::{
-    APPEND, BROKER, DELETE, Entry, SET, SUBTRACT, TOPIC, change, of_bytes, produces,
+    APPEND, BROKER, DELETE, Entry, SET, SUBTRACT, TOPIC, alter, batch_of_size, expect_produce,
 };
 use crate::kit::{Target, on_kafka, skipped_on_kafka, text};
-use crate::retention::{MEBIBYTE, SOON, aged, begins_at};
+use crate::retention::{FAST_RETENTION, MEBIBYTE, await_log_start, topic_with_old_records};
 
 /// Name, value and source of a config's synonyms, the effective one first.
-type Shown = Vec<(String, String, i8)>;
+type Synonyms = Vec<(String, String, i8)>;
 
-fn values(expected: &[(&str, &str, i8)]) -> Shown {
+fn values(expected: &[(&str, &str, i8)]) -> Synonyms {
     let expected = expected.iter();
     expected
         .map(|(name, value, source)| ((*name).to_owned(), (*value).to_owned(), *source))
@@ -25,7 +25,7 @@ fn values(expected: &[(&str, &str, i8)]) -> Shown {
 }
 
 /// Returns an empty list if the resource does not have the config.
-async fn shown(client: &mut RawClient, kind: i8, name: &str, key: &str) -> Shown {
+async fn describe_synonyms(client: &mut RawClient, kind: i8, name: &str, key: &str) -> Synonyms {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(kind)
         .with_resource_name(text(name))
@@ -44,7 +44,7 @@ async fn shown(client: &mut RawClient, kind: i8, name: &str, key: &str) -> Shown
         let value = synonym.value.as_ref().map_or("", |value| value.as_str());
         (synonym.name.to_string(), value.to_owned(), synonym.source)
     });
-    let mut synonyms: Shown = synonyms.collect();
+    let mut synonyms: Synonyms = synonyms.collect();
     // The first synonym is the effective value. Kafka reads the synonyms slightly later than the
     // value, so use the value to stay consistent.
     let value = config.value.as_ref().map_or("", |value| value.as_str());
@@ -53,7 +53,7 @@ async fn shown(client: &mut RawClient, kind: i8, name: &str, key: &str) -> Shown
 }
 
 /// Waits for the expected synonyms. Fencepost must return them on the first attempt.
-async fn await_shown(
+async fn await_synonyms(
     client: &mut RawClient,
     (kind, name, key): (i8, &str, &str),
     expected: &[(&str, &str, i8)],
@@ -61,38 +61,38 @@ async fn await_shown(
     let expected = values(expected);
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let tries = if on_kafka() { 200 } else { 1 };
-    let mut found = shown(client, kind, name, key).await;
+    let mut found = describe_synonyms(client, kind, name, key).await;
     for _ in 1..tries {
         if found == expected {
             break;
         }
         pace.tick().await;
-        found = shown(client, kind, name, key).await;
+        found = describe_synonyms(client, kind, name, key).await;
     }
     assert_eq!(found, expected, "{key} of {name:?}");
 }
 
-async fn own_name(client: &mut RawClient) -> String {
+async fn broker_name(client: &mut RawClient) -> String {
     let metadata = ops::metadata(client, "none").await.unwrap();
     metadata.brokers[0].node_id.0.to_string()
 }
 
 /// Sets a config of one broker, or the cluster default if `broker` is empty.
 async fn set(client: &mut RawClient, broker: &str, key: &str, value: &str) {
-    let code = change(client, BROKER, broker, &[(key, SET, Some(value))], false).await;
+    let code = alter(client, BROKER, broker, &[(key, SET, Some(value))], false).await;
     assert_eq!(code, 0, "{key}={value} of {broker:?}");
 }
 
 async fn unset(client: &mut RawClient, broker: &str, key: &str) {
-    let code = change(client, BROKER, broker, &[(key, DELETE, None)], false).await;
+    let code = alter(client, BROKER, broker, &[(key, DELETE, None)], false).await;
     assert_eq!(code, 0, "{key} of {broker:?}");
 }
 
 #[tokio::test]
-async fn a_broker_takes_the_dynamic_configs_that_kafka_takes() {
+async fn dynamic_broker_configs_are_validated_like_kafka() {
     let target = Target::start(&[]);
     let mut client = target.connect().await;
-    let own = own_name(&mut client).await;
+    let broker = broker_name(&mut client).await;
     let table: [(Entry<'_>, i16); 20] = [
         (("message.max.bytes", SET, Some("2000")), 0),
         (("message.max.bytes", DELETE, None), 0),
@@ -115,68 +115,68 @@ async fn a_broker_takes_the_dynamic_configs_that_kafka_takes() {
         (("no.such.key", SET, Some("1")), 0),
         (("no.such.key", APPEND, Some("1")), 40),
     ];
-    for name in ["", own.as_str()] {
+    for name in ["", broker.as_str()] {
         let (mut dry, mut done) = (Vec::new(), Vec::new());
         for (entry, _) in table {
             dry.push((
                 entry,
-                change(&mut client, BROKER, name, &[entry], true).await,
+                alter(&mut client, BROKER, name, &[entry], true).await,
             ));
             done.push((
                 entry,
-                change(&mut client, BROKER, name, &[entry], false).await,
+                alter(&mut client, BROKER, name, &[entry], false).await,
             ));
         }
         assert_eq!(dry, table, "dry run, {name:?}");
         assert_eq!(done, table, "{name:?}");
-        let of = (BROKER, name, "log.cleanup.policy");
+        let config = (BROKER, name, "log.cleanup.policy");
         let source = if name.is_empty() { 3 } else { 2 };
         let mut found = vec![("log.cleanup.policy", "delete", source)];
         if !name.is_empty() {
             found.push(("log.cleanup.policy", "delete", 3));
             found.push(("log.cleanup.policy", "delete", 5));
         }
-        await_shown(&mut client, of, &found).await;
+        await_synonyms(&mut client, config, &found).await;
         // One rejected entry leaves every config unchanged.
         let entries: [Entry<'_>; 2] = [
             ("log.cleanup.policy", SET, Some("compact")),
             ("num.partitions", SET, Some("7")),
         ];
-        let answer = change(&mut client, BROKER, name, &entries, false).await;
-        assert_eq!(answer, 42);
-        await_shown(&mut client, of, &found).await;
+        let code = alter(&mut client, BROKER, name, &entries, false).await;
+        assert_eq!(code, 42);
+        await_synonyms(&mut client, config, &found).await;
     }
 }
 
 #[tokio::test]
-async fn the_old_request_replaces_what_was_set_of_a_broker() {
+async fn alter_configs_replaces_all_dynamic_broker_configs() {
     let target = Target::start(&[]);
     let mut client = target.connect().await;
-    let own = own_name(&mut client).await;
-    set(&mut client, &own, "message.max.bytes", "2000").await;
-    set(&mut client, &own, "log.segment.bytes", MEBIBYTE).await;
+    let broker = broker_name(&mut client).await;
+    set(&mut client, &broker, "message.max.bytes", "2000").await;
+    set(&mut client, &broker, "log.segment.bytes", MEBIBYTE).await;
     let config = alter_configs_request::AlterableConfig::default()
         .with_name(text("message.max.bytes"))
         .with_value(Some(text("3000")));
     let resource = alter_configs_request::AlterConfigsResource::default()
         .with_resource_type(BROKER)
-        .with_resource_name(text(&own))
+        .with_resource_name(text(&broker))
         .with_configs(vec![config]);
     let request = AlterConfigsRequest::default().with_resources(vec![resource]);
     let response = client.call(&request, 2).await.unwrap();
-    let answer = &response.responses[0];
-    assert_eq!((answer.error_code, &answer.error_message), (0, &None));
+    let result = &response.responses[0];
+    assert_eq!((result.error_code, &result.error_message), (0, &None));
     let size = [
         ("message.max.bytes", "3000", 2),
         ("message.max.bytes", "1048588", 5),
     ];
-    await_shown(&mut client, (BROKER, &own, size[0].0), &size).await;
+    await_synonyms(&mut client, (BROKER, &broker, size[0].0), &size).await;
     let segment = ("log.segment.bytes", "1073741824", 5);
-    await_shown(&mut client, (BROKER, &own, segment.0), &[segment]).await;
+    await_synonyms(&mut client, (BROKER, &broker, segment.0), &[segment]).await;
 }
 
 #[tokio::test]
-async fn sources_are_shown_in_the_order_in_which_they_count() {
+async fn config_synonyms_are_listed_by_precedence() {
     let key = "log.segment.bytes";
     let target = Target::start(&[(key, "4000000")]);
     let own_size = [("segment.bytes", "7000000")];
@@ -184,36 +184,48 @@ async fn sources_are_shown_in_the_order_in_which_they_count() {
     ops::create_topic(&mut client, "plain", 1, &[])
         .await
         .unwrap();
-    let own = own_name(&mut client).await;
+    let broker = broker_name(&mut client).await;
     set(&mut client, "", key, "5000000").await;
-    set(&mut client, &own, key, "6000000").await;
-    let of_broker = [
+    set(&mut client, &broker, key, "6000000").await;
+    let broker_synonyms = [
         (key, "6000000", 2),
         (key, "5000000", 3),
         (key, "4000000", 4),
         (key, "1073741824", 5),
     ];
-    await_shown(&mut client, (BROKER, &own, key), &of_broker).await;
-    let topics_own = ("segment.bytes", "7000000", 1);
-    let of_own: Vec<_> = std::iter::once(topics_own).chain(of_broker).collect();
-    await_shown(&mut client, (TOPIC, "plain", "segment.bytes"), &of_broker).await;
-    await_shown(&mut client, (TOPIC, "own", "segment.bytes"), &of_own).await;
-    await_shown(&mut client, (BROKER, "", key), &of_broker[1..2]).await;
-    unset(&mut client, &own, key).await;
-    await_shown(&mut client, (BROKER, &own, key), &of_broker[1..]).await;
-    await_shown(
+    await_synonyms(&mut client, (BROKER, &broker, key), &broker_synonyms).await;
+    let topic_override = ("segment.bytes", "7000000", 1);
+    let topic_synonyms: Vec<_> = std::iter::once(topic_override)
+        .chain(broker_synonyms)
+        .collect();
+    await_synonyms(
         &mut client,
         (TOPIC, "plain", "segment.bytes"),
-        &of_broker[1..],
+        &broker_synonyms,
+    )
+    .await;
+    await_synonyms(
+        &mut client,
+        (TOPIC, "own", "segment.bytes"),
+        &topic_synonyms,
+    )
+    .await;
+    await_synonyms(&mut client, (BROKER, "", key), &broker_synonyms[1..2]).await;
+    unset(&mut client, &broker, key).await;
+    await_synonyms(&mut client, (BROKER, &broker, key), &broker_synonyms[1..]).await;
+    await_synonyms(
+        &mut client,
+        (TOPIC, "plain", "segment.bytes"),
+        &broker_synonyms[1..],
     )
     .await;
     unset(&mut client, "", key).await;
-    await_shown(&mut client, (BROKER, &own, key), &of_broker[2..]).await;
-    await_shown(&mut client, (BROKER, "", key), &[]).await;
+    await_synonyms(&mut client, (BROKER, &broker, key), &broker_synonyms[2..]).await;
+    await_synonyms(&mut client, (BROKER, "", key), &[]).await;
 }
 
 #[tokio::test]
-async fn the_largest_batch_of_all_topics_changes_at_run_time() {
+async fn broker_message_max_bytes_changes_at_runtime() {
     let key = "message.max.bytes";
     let target = Target::start(&[]);
     let larger = [("max.message.bytes", "5000")];
@@ -221,49 +233,49 @@ async fn the_largest_batch_of_all_topics_changes_at_run_time() {
     ops::create_topic(&mut client, "before", 1, &[])
         .await
         .unwrap();
-    let own = own_name(&mut client).await;
+    let broker = broker_name(&mut client).await;
     set(&mut client, "", key, "1000").await;
-    produces(&mut client, "before", of_bytes(2000), 10).await;
-    produces(&mut client, "own", of_bytes(2000), 0).await;
+    expect_produce(&mut client, "before", batch_of_size(2000), 10).await;
+    expect_produce(&mut client, "own", batch_of_size(2000), 0).await;
     ops::create_topic(&mut client, "after", 1, &[])
         .await
         .unwrap();
-    produces(&mut client, "after", of_bytes(2000), 10).await;
-    set(&mut client, &own, key, "3000").await;
-    produces(&mut client, "before", of_bytes(2000), 0).await;
-    produces(&mut client, "after", of_bytes(2000), 0).await;
-    unset(&mut client, &own, key).await;
-    produces(&mut client, "after", of_bytes(2000), 10).await;
+    expect_produce(&mut client, "after", batch_of_size(2000), 10).await;
+    set(&mut client, &broker, key, "3000").await;
+    expect_produce(&mut client, "before", batch_of_size(2000), 0).await;
+    expect_produce(&mut client, "after", batch_of_size(2000), 0).await;
+    unset(&mut client, &broker, key).await;
+    expect_produce(&mut client, "after", batch_of_size(2000), 10).await;
 }
 
 #[tokio::test]
-async fn how_long_records_are_kept_changes_for_all_topics_and_stays_so_after_a_kill() {
+async fn dynamic_retention_applies_to_all_topics_and_survives_a_kill() {
     let key = "log.retention.ms";
-    let target = Target::start(&SOON);
-    let own = own_name(&mut target.connect().await).await;
+    let target = Target::start(&FAST_RETENTION);
+    let broker = broker_name(&mut target.connect().await).await;
     let forever = [("retention.ms", "-1")];
-    let mut kept = aged(&target, "kept", &forever).await;
-    let mut client = aged(&target, "by-default", &[]).await;
-    begins_at(&mut client, "by-default", 0).await;
+    let mut kept = topic_with_old_records(&target, "kept", &forever).await;
+    let mut client = topic_with_old_records(&target, "by-default", &[]).await;
+    await_log_start(&mut client, "by-default", 0).await;
     // The per-broker value overrides the cluster default.
-    set(&mut client, &own, key, "864000000").await;
+    set(&mut client, &broker, key, "864000000").await;
     set(&mut client, "", key, "86400000").await;
-    begins_at(&mut client, "by-default", 0).await;
-    unset(&mut client, &own, key).await;
-    begins_at(&mut client, "by-default", 4).await;
-    begins_at(&mut kept, "kept", 0).await;
+    await_log_start(&mut client, "by-default", 0).await;
+    unset(&mut client, &broker, key).await;
+    await_log_start(&mut client, "by-default", 4).await;
+    await_log_start(&mut kept, "kept", 0).await;
     target.kill_and_restart();
-    let mut client = aged(&target, "later", &[]).await;
-    begins_at(&mut client, "later", 4).await;
-    begins_at(&mut client, "kept", 0).await;
+    let mut client = topic_with_old_records(&target, "later", &[]).await;
+    await_log_start(&mut client, "later", 4).await;
+    await_log_start(&mut client, "kept", 0).await;
     unset(&mut client, "", key).await;
-    let mut client = aged(&target, "last", &[]).await;
-    begins_at(&mut client, "last", 0).await;
+    let mut client = topic_with_old_records(&target, "last", &[]).await;
+    await_log_start(&mut client, "last", 0).await;
 }
 
 /// The invalid config may have been meant to retain records, so falling back to defaults is unsafe.
 #[tokio::test]
-async fn a_broker_whose_configs_do_not_apply_after_a_restart_keeps_all_records() {
+async fn invalid_broker_config_after_restart_suspends_retention() {
     if skipped_on_kafka() {
         return;
     }
@@ -271,7 +283,7 @@ async fn a_broker_whose_configs_do_not_apply_after_a_restart_keeps_all_records()
         "log.cleaner.min.compaction.lag.ms",
         "log.cleaner.max.compaction.lag.ms",
     );
-    let target = Target::start(&SOON);
+    let target = Target::start(&FAST_RETENTION);
     let mut client = target.connect().await;
     set(&mut client, "", min, "7200000").await;
     target.gateway(|gateway, _| {
@@ -281,14 +293,14 @@ async fn a_broker_whose_configs_do_not_apply_after_a_restart_keeps_all_records()
     });
     let ready = target.admin("/readyz");
     assert_eq!(ready.status, 200, "{ready:?}");
-    let told =
+    let expected =
         format!("\nconfigs: conflict topic config setting {min} (7200000) > {max} (3600000)");
-    assert!(ready.body.contains(&told), "{ready:?}");
+    assert!(ready.body.contains(&expected), "{ready:?}");
     let day = [("retention.ms", "86400000")];
-    let mut client = aged(&target, "kept", &day).await;
-    begins_at(&mut client, "kept", 0).await;
+    let mut client = topic_with_old_records(&target, "kept", &day).await;
+    await_log_start(&mut client, "kept", 0).await;
     unset(&mut client, "", min).await;
     assert!(!target.admin("/readyz").body.contains("configs:"));
-    begins_at(&mut client, "kept", 4).await;
-    target.log_is_clean(&["a stored broker config is invalid"]);
+    await_log_start(&mut client, "kept", 4).await;
+    target.assert_log_clean(&["a stored broker config is invalid"]);
 }

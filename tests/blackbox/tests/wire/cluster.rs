@@ -23,7 +23,7 @@ use kafka_protocol::messages::{
 use crate::kit::{P, Target, plain, produce, text};
 
 #[tokio::test]
-async fn no_election_is_needed() {
+async fn elect_leaders_returns_election_not_needed() {
     let target = Target::shared();
     let mut client = target.with_topic("elect", 1).await;
     for version in 0..=2 {
@@ -74,7 +74,7 @@ async fn reassign(
 }
 
 #[tokio::test]
-async fn partitions_stay_where_they_are() {
+async fn reassignment_accepts_only_the_current_replicas() {
     let target = Target::shared();
     let mut client = target.with_topic("reassign", 1).await;
     let metadata = ops::metadata(&mut client, "reassign").await.unwrap();
@@ -89,8 +89,8 @@ async fn partitions_stay_where_they_are() {
         ("reassign", 7, Some(&[here]), 3),
         ("reassign-none", 0, Some(&[here]), 3),
     ] {
-        let answer = reassign(&mut client, topic, partition, replicas).await;
-        assert_eq!(answer, code, "{topic}-{partition} to {replicas:?}");
+        let result = reassign(&mut client, topic, partition, replicas).await;
+        assert_eq!(result, code, "{topic}-{partition} to {replicas:?}");
     }
     let one = reassignments::ListPartitionReassignmentsTopics::default()
         .with_name(ops::topic_name("reassign"))
@@ -105,7 +105,7 @@ async fn partitions_stay_where_they_are() {
 }
 
 #[tokio::test]
-async fn unknown_features_are_refused() {
+async fn unknown_features_are_rejected() {
     let target = Target::shared();
     let mut client = target.connect().await;
     for version in 0..=2 {
@@ -121,11 +121,11 @@ async fn unknown_features_are_refused() {
     }
 }
 
-async fn producers(client: &mut RawClient, topic: &str, index: i32) -> PartitionResponse {
-    let asked = TopicRequest::default()
+async fn describe_producers(client: &mut RawClient, topic: &str, index: i32) -> PartitionResponse {
+    let topic_request = TopicRequest::default()
         .with_name(ops::topic_name(topic))
         .with_partition_indexes(vec![index]);
-    let request = DescribeProducersRequest::default().with_topics(vec![asked]);
+    let request = DescribeProducersRequest::default().with_topics(vec![topic_request]);
     let response = client.call(&request, 0).await.unwrap();
     response.topics[0].partitions[0].clone()
 }
@@ -136,14 +136,14 @@ async fn producers_are_described() {
     let mut client = target.with_topic("who", 1).await;
     let (id, epoch) = ops::init_producer_id(&mut client).await.unwrap();
     assert!(
-        producers(&mut client, "who", 0)
+        describe_producers(&mut client, "who", 0)
             .await
             .active_producers
             .is_empty()
     );
     let spec = P(id, epoch, 0, 3).spec();
     assert_eq!(produce(&mut client, "who", spec.build()).await.0, 0);
-    let described = producers(&mut client, "who", 0).await;
+    let described = describe_producers(&mut client, "who", 0).await;
     assert_eq!((described.error_code, described.error_message), (0, None));
     assert_eq!(described.active_producers.len(), 1);
     let producer = &described.active_producers[0];
@@ -154,9 +154,9 @@ async fn producers_are_described() {
     assert_eq!(producer.coordinator_epoch, -1);
     assert_eq!(producer.current_txn_start_offset, -1);
     for (topic, index, code) in [("who", 7, 3), ("who-none", 0, 3), ("who/else", 0, 17)] {
-        let answer = producers(&mut client, topic, index).await;
-        assert_eq!(answer.error_code, code, "{topic}-{index}");
-        assert!(answer.active_producers.is_empty());
+        let result = describe_producers(&mut client, topic, index).await;
+        assert_eq!(result.error_code, code, "{topic}-{index}");
+        assert!(result.active_producers.is_empty());
     }
 }
 
@@ -186,7 +186,7 @@ async fn epoch_end(
 }
 
 #[tokio::test]
-async fn leader_epochs_have_an_end() {
+async fn offset_for_leader_epoch_returns_the_end_offset() {
     let target = Target::shared();
     let mut client = target.with_topic("epochs", 1).await;
     assert_eq!(produce(&mut client, "epochs", plain(3)).await, (0, 0));
@@ -206,7 +206,12 @@ async fn leader_epochs_have_an_end() {
 }
 
 /// Fetches from `offset` with `epoch` as the last fetched epoch.
-async fn after(client: &mut RawClient, topic: &str, offset: i64, epoch: i32) -> PartitionData {
+async fn fetch_with_last_epoch(
+    client: &mut RawClient,
+    topic: &str,
+    offset: i64,
+    epoch: i32,
+) -> PartitionData {
     let partition = FetchPartition::default()
         .with_partition(0)
         .with_fetch_offset(offset)
@@ -225,7 +230,7 @@ async fn after(client: &mut RawClient, topic: &str, offset: i64, epoch: i32) -> 
 }
 
 #[tokio::test]
-async fn r16_a_reader_whose_log_parted_is_told_where() {
+async fn fetch_returns_the_diverging_epoch() {
     let target = Target::shared();
     let mut client = target.with_topic("parted", 1).await;
     assert_eq!(produce(&mut client, "parted", plain(3)).await, (0, 0));
@@ -236,22 +241,22 @@ async fn r16_a_reader_whose_log_parted_is_told_where() {
         (1, 5, 1, (-1, -1)),
         (1, -1, 0, (-1, -1)),
     ] {
-        let answer = after(&mut client, "parted", offset, last_epoch).await;
-        let parted = &answer.diverging_epoch;
-        assert_eq!(answer.error_code, code, "{offset} after epoch {last_epoch}");
+        let result = fetch_with_last_epoch(&mut client, "parted", offset, last_epoch).await;
+        let divergence = &result.diverging_epoch;
+        assert_eq!(result.error_code, code, "{offset} after epoch {last_epoch}");
         assert_eq!(
-            (parted.epoch, parted.end_offset),
+            (divergence.epoch, divergence.end_offset),
             diverging,
             "{offset} after {last_epoch}"
         );
-        let empty = answer.records.as_ref().is_none_or(bytes::Bytes::is_empty);
+        let empty = result.records.as_ref().is_none_or(bytes::Bytes::is_empty);
         assert_eq!(empty, code != 0 || diverging.0 >= 0 || offset == 3);
     }
 }
 
 /// A restart may raise the leader epoch, which ends the previous epoch.
 #[tokio::test]
-async fn r16_r21_epochs_before_and_after_a_restart() {
+async fn leader_epoch_end_offsets_survive_a_restart() {
     let target = Target::start(&[]);
     let mut client = target.with_topic("r21", 1).await;
     let before = crate::reading::leader_epoch(&mut client, "r21").await;
@@ -270,12 +275,12 @@ async fn r16_r21_epochs_before_and_after_a_restart() {
         let found = epoch_end(&mut client, 4, "r21", -1, epoch).await;
         assert_eq!(found, expected, "{epoch}, led in {before} and {now}");
     }
-    let answer = after(&mut client, "r21", 9, before).await;
-    let parted = &answer.diverging_epoch;
-    assert_eq!(answer.error_code, 0);
-    assert_eq!((parted.epoch, parted.end_offset), (before, end));
-    assert!(answer.records.as_ref().is_none_or(bytes::Bytes::is_empty));
-    let fits = after(&mut client, "r21", 1, before).await;
-    assert_eq!(fits.diverging_epoch.epoch, -1);
-    assert_eq!(fits.high_watermark, 5);
+    let result = fetch_with_last_epoch(&mut client, "r21", 9, before).await;
+    let divergence = &result.diverging_epoch;
+    assert_eq!(result.error_code, 0);
+    assert_eq!((divergence.epoch, divergence.end_offset), (before, end));
+    assert!(result.records.as_ref().is_none_or(bytes::Bytes::is_empty));
+    let consistent = fetch_with_last_epoch(&mut client, "r21", 1, before).await;
+    assert_eq!(consistent.diverging_epoch.epoch, -1);
+    assert_eq!(consistent.high_watermark, 5);
 }

@@ -10,25 +10,25 @@ use kafka_protocol::records::RecordBatchDecoder;
 
 use crate::fsyncs::counter;
 use crate::kit::{
-    P, Target, answers, now_ms, on_kafka, produce, produce_request, skipped_on_kafka,
+    P, Target, now_ms, on_kafka, partition_responses, produce, produce_request, skipped_on_kafka,
 };
-use crate::passing::until;
+use crate::passing::wait_until;
 use crate::reading::fetch_batch;
 
 /// Frequent cleaner and retention checks. Kafka's first runs after `log.initial.task.delay.ms`.
-pub(crate) const SOON: [(&str, &str); 3] = [
+pub(crate) const FAST_CLEANER: [(&str, &str); 3] = [
     ("log.cleaner.backoff.ms", "100"),
     ("log.retention.check.interval.ms", "100"),
     ("log.initial.task.delay.ms", "100"),
 ];
 /// Rolls segments quickly, so that there is something to compact.
-pub(crate) const EAGER: [(&str, &str); 2] =
+pub(crate) const EAGER_COMPACTION: [(&str, &str); 2] =
     [("segment.ms", "100"), ("min.cleanable.dirty.ratio", "0.01")];
 /// Key of records that are produced only to roll a segment.
-const TICK: &str = "tick";
+const TICK_KEY: &str = "tick";
 
 /// Offset, key, value.
-type Seen = (i64, String, Option<String>);
+type KeyedRecord = (i64, String, Option<String>);
 
 pub(crate) fn keyed(producer: P, time: i64, records: &[(&str, Option<&str>)]) -> Bytes {
     let records = records.iter().map(|(key, value)| Record {
@@ -43,14 +43,14 @@ pub(crate) fn keyed(producer: P, time: i64, records: &[(&str, Option<&str>)]) ->
     spec.build()
 }
 
-pub(crate) const NOBODY: P = P(-1, -1, -1, 0);
+pub(crate) const NO_PRODUCER: P = P(-1, -1, -1, 0);
 
-pub(crate) async fn set(client: &mut RawClient, topic: &str, key: &str, value: &str) {
+pub(crate) async fn set_config(client: &mut RawClient, topic: &str, key: &str, value: &str) {
     ops::set_config(client, topic, key, value).await.unwrap();
 }
 
 /// Decodes fetched batches with an independent library. Returns the records and the next offset.
-fn decoded(bytes: &Bytes) -> (Vec<Seen>, i64) {
+fn decoded(bytes: &Bytes) -> (Vec<KeyedRecord>, i64) {
     let (mut seen, mut next, mut rest) = (Vec::new(), -1, bytes.clone());
     while rest.len() >= 61 {
         let at = |from: usize, len: usize| &rest[from..from + len];
@@ -65,22 +65,25 @@ fn decoded(bytes: &Bytes) -> (Vec<Seen>, i64) {
             continue;
         }
         for record in RecordBatchDecoder::decode(&mut batch).unwrap().records {
-            let shown = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
-            let key = shown(record.key.unwrap());
-            seen.push((record.offset, key, record.value.map(shown)));
+            let to_string = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
+            let key = to_string(record.key.unwrap());
+            seen.push((record.offset, key, record.value.map(to_string)));
         }
     }
     (seen, next)
 }
 
 /// Reads the whole partition, omitting tick records.
-async fn read_all(client: &mut RawClient, topic: &str) -> Vec<Seen> {
+async fn read_all(client: &mut RawClient, topic: &str) -> Vec<KeyedRecord> {
     let (mut all, mut from) = (Vec::new(), 0);
     loop {
         let bytes = fetch_batch(client, topic, from).await;
         if bytes.is_empty() {
-            all.retain(|(_, key, _): &Seen| key != TICK);
-            assert!(all.is_sorted_by(|a: &Seen, b: &Seen| a.0 < b.0), "{all:?}");
+            all.retain(|(_, key, _): &KeyedRecord| key != TICK_KEY);
+            assert!(
+                all.is_sorted_by(|a: &KeyedRecord, b: &KeyedRecord| a.0 < b.0),
+                "{all:?}"
+            );
             return all;
         }
         let (seen, next) = decoded(&bytes);
@@ -91,12 +94,12 @@ async fn read_all(client: &mut RawClient, topic: &str) -> Vec<Seen> {
 }
 
 /// Rolls segments until only `expected` remains. Fails if an expected record ever disappears.
-pub(crate) async fn await_left(client: &mut RawClient, topic: &str, expected: &[Seen]) {
+pub(crate) async fn await_compacted(client: &mut RawClient, topic: &str, expected: &[KeyedRecord]) {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let mut found = Vec::new();
     for _ in 0..3600 {
         pace.tick().await;
-        let tick = keyed(NOBODY, now_ms(), &[(TICK, Some("x"))]);
+        let tick = keyed(NO_PRODUCER, now_ms(), &[(TICK_KEY, Some("x"))]);
         assert_eq!(produce(client, topic, tick).await.0, 0);
         found = read_all(client, topic).await;
         if found == expected {
@@ -111,20 +114,20 @@ pub(crate) async fn await_left(client: &mut RawClient, topic: &str, expected: &[
 
 /// Produces twenty batches over five keys, then a tombstone for one key. Returns all records in
 /// order.
-async fn fill(client: &mut RawClient, topic: &str) -> Vec<Seen> {
+async fn fill(client: &mut RawClient, topic: &str) -> Vec<KeyedRecord> {
     let mut sent = Vec::new();
     for n in 0..20_i64 {
         let keys = [format!("k{}", n % 5), format!("k{}", (n + 2) % 5)];
         let value = format!("v{n}");
         let value = (n % 5 != 3).then_some(value.as_str());
         let records = [(keys[0].as_str(), value), (keys[1].as_str(), Some("again"))];
-        let (code, base) = produce(client, topic, keyed(NOBODY, now_ms(), &records)).await;
+        let (code, base) = produce(client, topic, keyed(NO_PRODUCER, now_ms(), &records)).await;
         assert_eq!(code, 0);
         for (offset, (key, value)) in (base..).zip(records) {
             sent.push((offset, key.to_owned(), value.map(str::to_owned)));
         }
     }
-    let last = keyed(NOBODY, now_ms(), &[("k3", None), ("k4", Some("end"))]);
+    let last = keyed(NO_PRODUCER, now_ms(), &[("k3", None), ("k4", Some("end"))]);
     let (code, base) = produce(client, topic, last).await;
     assert_eq!(code, 0);
     sent.push((base, "k3".to_owned(), None));
@@ -133,42 +136,47 @@ async fn fill(client: &mut RawClient, topic: &str) -> Vec<Seen> {
 }
 
 /// The newest record of every key, in order of offset.
-fn newest(sent: &[Seen]) -> Vec<Seen> {
-    let by_key: BTreeMap<&str, &Seen> = sent.iter().map(|one| (one.1.as_str(), one)).collect();
-    let mut newest: Vec<Seen> = by_key.into_values().cloned().collect();
+fn newest(sent: &[KeyedRecord]) -> Vec<KeyedRecord> {
+    let by_key: BTreeMap<&str, &KeyedRecord> =
+        sent.iter().map(|one| (one.1.as_str(), one)).collect();
+    let mut newest: Vec<KeyedRecord> = by_key.into_values().cloned().collect();
     newest.sort();
     newest
 }
 
 /// Fills a new topic, then enables compaction on it.
-async fn filled(target: &Target, topic: &str, configs: &[(&str, &str)]) -> (RawClient, Vec<Seen>) {
-    let configs: Vec<_> = EAGER.iter().chain(configs).copied().collect();
+async fn filled_topic(
+    target: &Target,
+    topic: &str,
+    configs: &[(&str, &str)],
+) -> (RawClient, Vec<KeyedRecord>) {
+    let configs: Vec<_> = EAGER_COMPACTION.iter().chain(configs).copied().collect();
     let mut client = target.with_configs(topic, 1, &configs).await;
     let sent = fill(&mut client, topic).await;
-    set(&mut client, topic, "cleanup.policy", "compact").await;
+    set_config(&mut client, topic, "cleanup.policy", "compact").await;
     (client, sent)
 }
 
 #[tokio::test]
-async fn the_newest_record_of_every_key_stays_where_it_was() {
-    let target = Target::start(&SOON);
-    let mut client = target.with_configs("newest", 1, &EAGER).await;
+async fn the_newest_record_of_every_key_keeps_its_offset() {
+    let target = Target::start(&FAST_CLEANER);
+    let mut client = target.with_configs("newest", 1, &EAGER_COMPACTION).await;
     let (id, epoch) = ops::init_producer_id(&mut client).await.unwrap();
     let own = keyed(P(id, epoch, 0, 0), now_ms(), &[("k0", Some("mine"))]);
     assert_eq!(produce(&mut client, "newest", own.clone()).await, (0, 0));
     let sent = fill(&mut client, "newest").await;
-    set(&mut client, "newest", "cleanup.policy", "compact").await;
-    let left = newest(&sent);
-    assert_eq!(left.len(), 5);
-    await_left(&mut client, "newest", &left).await;
+    set_config(&mut client, "newest", "cleanup.policy", "compact").await;
+    let survivors = newest(&sent);
+    assert_eq!(survivors.len(), 5);
+    await_compacted(&mut client, "newest", &survivors).await;
     let check = async |client: &mut RawClient| {
         let starts = ops::list_offsets(client, "newest", 1, ops::EARLIEST).await;
         assert_eq!(starts.unwrap(), [0]);
         // A fetch at a removed offset returns the next surviving record.
-        for from in 0..=left[0].0 {
+        for from in 0..=survivors[0].0 {
             let (seen, _) = decoded(&fetch_batch(client, "newest", from).await);
             let first = seen.iter().find(|(offset, ..)| *offset >= from);
-            assert_eq!(first, left.first(), "from {from}");
+            assert_eq!(first, survivors.first(), "from {from}");
         }
         // The record was removed, but its retry is still recognized as a duplicate.
         assert_eq!(produce(client, "newest", own.clone()).await, (0, 0));
@@ -180,7 +188,7 @@ async fn the_newest_record_of_every_key_stays_where_it_was() {
         return;
     }
     // The metrics are updated shortly after the result of a pass becomes visible.
-    until("counted", || {
+    wait_until("counted", || {
         let value = |what: &str| counter(&target, &format!("fencepost_compaction{what} "));
         let kept = value("_kept_bytes_total");
         value("s_total") > 0 && kept > 0 && kept < value("_looked_at_bytes_total")
@@ -193,36 +201,36 @@ async fn the_newest_record_of_every_key_stays_where_it_was() {
     ops::await_topic(&mut client, "newest", 1).await.unwrap();
     assert_eq!(read_all(&mut client, "newest").await, before);
     check(&mut client).await;
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 #[tokio::test]
-async fn a_tombstone_goes_after_its_time() {
-    let target = Target::start(&SOON);
-    let (mut kept, sent) = filled(&target, "tombstone-kept", &[]).await;
+async fn tombstone_is_removed_after_delete_retention_ms() {
+    let target = Target::start(&FAST_CLEANER);
+    let (mut kept, sent) = filled_topic(&target, "tombstone-kept", &[]).await;
     let configs = [("delete.retention.ms", "1")];
-    let (mut gone, others) = filled(&target, "tombstone-gone", &configs).await;
-    let mut left = newest(&others);
-    left.retain(|(_, _, value)| value.is_some());
-    assert_eq!(left.len(), 4);
-    await_left(&mut gone, "tombstone-gone", &left).await;
+    let (mut gone, others) = filled_topic(&target, "tombstone-gone", &configs).await;
+    let mut survivors = newest(&others);
+    survivors.retain(|(_, _, value)| value.is_some());
+    assert_eq!(survivors.len(), 4);
+    await_compacted(&mut gone, "tombstone-gone", &survivors).await;
     // The default `delete.retention.ms` is one day.
-    await_left(&mut kept, "tombstone-kept", &newest(&sent)).await;
+    await_compacted(&mut kept, "tombstone-kept", &newest(&sent)).await;
 }
 
 #[tokio::test]
-async fn a_tombstone_goes_though_nothing_more_is_written() {
+async fn tombstone_is_removed_from_an_idle_partition() {
     if skipped_on_kafka() {
         return;
     }
-    let target = Target::start(&SOON);
-    let configs = [EAGER[0], ("delete.retention.ms", "500")];
+    let target = Target::start(&FAST_CLEANER);
+    let configs = [EAGER_COMPACTION[0], ("delete.retention.ms", "500")];
     let mut client = target.with_configs("idle", 1, &configs).await;
-    for record in [("k", Some("v")), ("k", None), (TICK, Some("x"))] {
-        let batch = keyed(NOBODY, now_ms(), &[record]);
+    for record in [("k", Some("v")), ("k", None), (TICK_KEY, Some("x"))] {
+        let batch = keyed(NO_PRODUCER, now_ms(), &[record]);
         assert_eq!(produce(&mut client, "idle", batch).await.0, 0);
     }
-    set(&mut client, "idle", "cleanup.policy", "compact").await;
+    set_config(&mut client, "idle", "cleanup.policy", "compact").await;
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..2400 {
         pace.tick().await;
@@ -234,18 +242,18 @@ async fn a_tombstone_goes_though_nothing_more_is_written() {
 }
 
 #[tokio::test]
-async fn a_trickle_of_records_does_not_keep_its_first_one_young() {
+async fn slow_appends_do_not_postpone_compaction() {
     if skipped_on_kafka() {
         return;
     }
-    let target = Target::start(&SOON);
+    let target = Target::start(&FAST_CLEANER);
     for key in ["segment.ms", "max.compaction.lag.ms"] {
         let configs = [("cleanup.policy", "compact"), (key, "1000")];
         let mut client = target.with_configs(key, 1, &configs).await;
         let mut pace = tokio::time::interval(Duration::from_millis(250));
         for sent in 1.. {
             pace.tick().await;
-            let batch = keyed(NOBODY, now_ms(), &[("k", Some("v"))]);
+            let batch = keyed(NO_PRODUCER, now_ms(), &[("k", Some("v"))]);
             assert_eq!(produce(&mut client, key, batch).await.0, 0);
             if read_all(&mut client, key).await.len() < sent {
                 break;
@@ -257,36 +265,36 @@ async fn a_trickle_of_records_does_not_keep_its_first_one_young() {
 }
 
 #[tokio::test]
-async fn lags_and_the_ratio_say_when() {
-    let target = Target::start(&SOON);
+async fn compaction_respects_lags_and_dirty_ratio() {
+    let target = Target::start(&FAST_CLEANER);
     let never = ("min.cleanable.dirty.ratio", "1.0");
     let with = async |topic: &str, configs: &[(&str, &str)]| {
-        let mut client = target.with_configs(topic, 1, &[EAGER[0]]).await;
+        let mut client = target.with_configs(topic, 1, &[EAGER_COMPACTION[0]]).await;
         let sent = fill(&mut client, topic).await;
         for (key, value) in configs {
-            set(&mut client, topic, key, value).await;
+            set_config(&mut client, topic, key, value).await;
         }
-        set(&mut client, topic, "cleanup.policy", "compact").await;
+        set_config(&mut client, topic, "cleanup.policy", "compact").await;
         (client, sent)
     };
     let lag = ("min.compaction.lag.ms", "3600000");
-    let (mut young, young_sent) = with("young", &[EAGER[1], lag]).await;
+    let (mut young, young_sent) = with("young", &[EAGER_COMPACTION[1], lag]).await;
     let (mut clean, clean_sent) = with("clean-enough", &[never]).await;
     let (mut old, old_sent) = with("overdue", &[never, ("max.compaction.lag.ms", "1")]).await;
-    let (mut plain, plain_sent) = with("dirty", &[EAGER[1]]).await;
+    let (mut plain, plain_sent) = with("dirty", &[EAGER_COMPACTION[1]]).await;
     for topic in ["young", "clean-enough"] {
-        let tick = keyed(NOBODY, now_ms(), &[(TICK, Some("x"))]);
+        let tick = keyed(NO_PRODUCER, now_ms(), &[(TICK_KEY, Some("x"))]);
         assert_eq!(produce(&mut plain, topic, tick).await.0, 0);
     }
-    await_left(&mut old, "overdue", &newest(&old_sent)).await;
-    await_left(&mut plain, "dirty", &newest(&plain_sent)).await;
+    await_compacted(&mut old, "overdue", &newest(&old_sent)).await;
+    await_compacted(&mut plain, "dirty", &newest(&plain_sent)).await;
     assert_eq!(read_all(&mut young, "young").await, young_sent);
     assert_eq!(read_all(&mut clean, "clean-enough").await, clean_sent);
 }
 
 #[tokio::test]
-async fn records_are_deleted_where_the_policy_says_so_too() {
-    let target = Target::start(&SOON);
+async fn retention_applies_only_if_the_policy_includes_delete() {
+    let target = Target::start(&FAST_CLEANER);
     let old = now_ms() - 90_000_000;
     let mut clients = Vec::new();
     for policy in ["compact", "compact,delete"] {
@@ -294,11 +302,11 @@ async fn records_are_deleted_where_the_policy_says_so_too() {
         let configs = [
             ("cleanup.policy", policy),
             ("retention.ms", "86400000"),
-            EAGER[0],
+            EAGER_COMPACTION[0],
         ];
         let mut client = target.with_configs(&topic, 1, &configs).await;
         for key in ["a", "b"] {
-            let batch = keyed(NOBODY, old, &[(key, Some("old"))]);
+            let batch = keyed(NO_PRODUCER, old, &[(key, Some("old"))]);
             assert_eq!(produce(&mut client, &topic, batch).await.0, 0);
         }
         clients.push((client, topic));
@@ -320,47 +328,47 @@ async fn records_are_deleted_where_the_policy_says_so_too() {
 }
 
 #[tokio::test]
-async fn the_broker_says_what_holds_for_topics_that_say_nothing() {
+async fn topics_inherit_the_broker_compaction_defaults() {
     let settings = [
         ("log.cleanup.policy", "compact"),
         ("log.roll.ms", "100"),
         ("log.cleaner.min.cleanable.ratio", "0.01"),
         ("log.cleaner.delete.retention.ms", "1"),
     ];
-    let settings: Vec<_> = SOON.into_iter().chain(settings).collect();
+    let settings: Vec<_> = FAST_CLEANER.into_iter().chain(settings).collect();
     let target = Target::start(&settings);
     let mut client = target.with_topic("by-broker", 1).await;
     let sent = fill(&mut client, "by-broker").await;
-    let mut left = newest(&sent);
-    left.retain(|(_, _, value)| value.is_some());
-    await_left(&mut client, "by-broker", &left).await;
+    let mut survivors = newest(&sent);
+    survivors.retain(|(_, _, value)| value.is_some());
+    await_compacted(&mut client, "by-broker", &survivors).await;
     let plain = produce_request("by-broker", &[(0, Some(P(-1, -1, -1, 2).batch()))]);
-    let refused = answers(&client.call(&plain, 9).await.unwrap()).remove(0);
-    assert_eq!(refused.error_code, 87);
-    let named: Vec<i32> = refused
+    let rejected = partition_responses(&client.call(&plain, 9).await.unwrap()).remove(0);
+    assert_eq!(rejected.error_code, 87);
+    let indexes: Vec<i32> = rejected
         .record_errors
         .iter()
         .map(|error| error.batch_index)
         .collect();
-    assert_eq!(named, [0, 1]);
+    assert_eq!(indexes, [0, 1]);
 }
 
 #[tokio::test]
-async fn nothing_is_compacted_where_it_is_switched_off() {
+async fn disabled_cleaner_compacts_nothing() {
     if skipped_on_kafka() {
         // Kafka has deprecated `log.cleaner.enable`.
         return;
     }
-    let settings: Vec<_> = SOON
+    let settings: Vec<_> = FAST_CLEANER
         .into_iter()
         .chain([("log.cleaner.enable", "false")])
         .collect();
     let target = Target::start(&settings);
-    let (mut client, sent) = filled(&target, "switched-off", &[]).await;
+    let (mut client, sent) = filled_topic(&target, "switched-off", &[]).await;
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..20 {
         pace.tick().await;
-        let tick = keyed(NOBODY, now_ms(), &[(TICK, Some("x"))]);
+        let tick = keyed(NO_PRODUCER, now_ms(), &[(TICK_KEY, Some("x"))]);
         assert_eq!(produce(&mut client, "switched-off", tick).await.0, 0);
         assert_eq!(read_all(&mut client, "switched-off").await, sent);
     }

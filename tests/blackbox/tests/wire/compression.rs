@@ -8,18 +8,19 @@ use crate::idempotence::patched;
 use crate::kit::{P, Target, differs, now_ms, produce};
 use crate::reading::{fetch_batch, list_request};
 use crate::records::{batch, compressed, gzip, record_at};
-use crate::retention::{SOON, begins_at};
+use crate::retention::{FAST_RETENTION, await_log_start};
 
 const DAY_MS: i64 = 86_400_000;
 
-fn stamp() -> i64 {
+fn base_timestamp() -> i64 {
     P(-1, -1, -1, 0).spec().timestamp_ms
 }
 
-/// One batch each in gzip, lz4 and zstd. A record is its time after [`stamp`] and its offset delta.
+/// One batch each in gzip, lz4 and zstd. A record is its time after [`base_timestamp`] and its
+/// offset delta.
 fn in_each_codec(records: &[(i64, i64)], header_time: i64) -> [Bytes; 3] {
     let count = records.len().try_into().unwrap();
-    let one = |(late, delta): &(i64, i64)| record_at(*late, 0, *delta, -1, &[0]);
+    let one = |(time_delta, delta): &(i64, i64)| record_at(*time_delta, 0, *delta, -1, &[0]);
     let records: Vec<u8> = records.iter().flat_map(one).collect();
     let [lz4, zstd] =
         [Codec::Lz4, Codec::Zstd].map(|codec| codec.compress(&batch(count, &records)).unwrap());
@@ -34,12 +35,12 @@ async fn offset_at(client: &mut RawClient, topic: &str, time: i64) -> i64 {
 
 /// kafka-go writes the time of the last record into the header, and sarama 1.45.0 writes -1.
 #[tokio::test]
-async fn retention_and_search_go_by_the_records_not_the_header() {
-    let target = Target::start(&SOON);
+async fn retention_and_list_offsets_use_record_timestamps() {
+    let target = Target::start(&FAST_RETENTION);
     let week = [("retention.ms", "604800000")];
     let old = -8 * DAY_MS;
     let mut topics = Vec::new();
-    for header_time in [stamp() + old, -1] {
+    for header_time in [base_timestamp() + old, -1] {
         for (codec, batch) in in_each_codec(&[(0, 0), (5, 1), (old, 2)], header_time)
             .into_iter()
             .enumerate()
@@ -54,16 +55,20 @@ async fn retention_and_search_go_by_the_records_not_the_header() {
     let mut client = target.with_configs("old", 1, &week).await;
     let [_, batch, _] = in_each_codec(&[(old, 0)], -1);
     assert_eq!(produce(&mut client, "old", batch).await, (0, 0));
-    begins_at(&mut client, "old", 1).await;
+    await_log_start(&mut client, "old", 1).await;
     for topic in topics {
         assert_eq!(offset_at(&mut client, &topic, -2).await, 0, "{topic}");
         assert_eq!(
-            offset_at(&mut client, &topic, stamp() + 1).await,
+            offset_at(&mut client, &topic, base_timestamp() + 1).await,
             1,
             "{topic}"
         );
         let stored = fetch_batch(&mut client, &topic, 0).await;
-        assert_eq!(stored[35..43], (stamp() + 5).to_be_bytes(), "{topic}");
+        assert_eq!(
+            stored[35..43],
+            (base_timestamp() + 5).to_be_bytes(),
+            "{topic}"
+        );
     }
 }
 
@@ -71,11 +76,11 @@ async fn retention_and_search_go_by_the_records_not_the_header() {
 async fn every_compressed_record_is_checked() {
     let target = Target::shared();
     let mut client = target.with_topic("checked", 1).await;
-    let ahead = now_ms() - stamp() + 5 * 3_600_000;
-    for batch in in_each_codec(&[(0, 0), (ahead, 1), (0, 2)], stamp()) {
+    let ahead = now_ms() - base_timestamp() + 5 * 3_600_000;
+    for batch in in_each_codec(&[(0, 0), (ahead, 1), (0, 2)], base_timestamp()) {
         assert_eq!(produce(&mut client, "checked", batch).await.0, 32);
     }
-    for batch in in_each_codec(&[(0, 0), (0, 0), (0, 0)], stamp()) {
+    for batch in in_each_codec(&[(0, 0), (0, 0), (0, 0)], base_timestamp()) {
         let code = produce(&mut client, "checked", batch).await.0;
         assert!(
             code == 87 || differs("offset-deltas", true, false),
@@ -107,7 +112,7 @@ fn keyed(values: impl Iterator<Item = Vec<u8>>) -> Bytes {
     spec.build()
 }
 
-fn text() -> Bytes {
+fn text_batch() -> Bytes {
     let mut random = fastrand::Rng::with_seed(1);
     let mut value = || {
         (0..100)
@@ -123,7 +128,7 @@ async fn the_window_of_zstd_level_22_is_accepted_on_a_compacted_topic() {
     let mut client = target
         .with_configs("level-22", 1, &[("cleanup.policy", "compact")])
         .await;
-    let mut batch = Codec::Zstd.compress(&text()).unwrap().to_vec();
+    let mut batch = Codec::Zstd.compress(&text_batch()).unwrap().to_vec();
     // The window descriptor of the frame: 128 MiB.
     batch[HEADER_LEN + 5] = 0x88;
     let batch = patched(&batch.into(), 22, &[4]);
@@ -155,7 +160,7 @@ async fn stored(target: &Target, topic: &str, configs: &[(&str, &str)], batch: B
 #[tokio::test]
 async fn batches_are_recompressed() {
     let target = Target::start(&[("compression.type", "snappy")]);
-    let plain = text();
+    let plain = text_batch();
     // Each topic receives the batch that the previous one stored, so every codec is also decoded.
     let mut batch = stored(&target, "by-default", &[], plain.clone()).await;
     assert_eq!(batch[22] & 7, 2);
@@ -192,9 +197,14 @@ async fn levels_take_effect() {
         for level in levels {
             let configs = [("compression.type", codec), (key, level)];
             lens.push(
-                stored(&target, &format!("{codec}-at{level}"), &configs, text())
-                    .await
-                    .len(),
+                stored(
+                    &target,
+                    &format!("{codec}-at{level}"),
+                    &configs,
+                    text_batch(),
+                )
+                .await
+                .len(),
             );
         }
         assert!(lens[1] < lens[0], "{codec}: {lens:?}");

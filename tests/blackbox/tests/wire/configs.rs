@@ -47,7 +47,7 @@ fn codes(response: &IncrementalAlterConfigsResponse) -> Vec<i16> {
     codes.collect()
 }
 
-pub(crate) async fn change(
+pub(crate) async fn alter(
     client: &mut RawClient,
     kind: i8,
     name: &str,
@@ -61,11 +61,11 @@ pub(crate) async fn change(
 }
 
 async fn set(client: &mut RawClient, topic: &str, key: &str, value: &str) -> i16 {
-    change(client, TOPIC, topic, &[(key, SET, Some(value))], false).await
+    alter(client, TOPIC, topic, &[(key, SET, Some(value))], false).await
 }
 
 /// Value and source of a topic's config.
-async fn shown(client: &mut RawClient, topic: &str, key: &str) -> (String, i8) {
+async fn describe_config(client: &mut RawClient, topic: &str, key: &str) -> (String, i8) {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(TOPIC)
         .with_resource_name(text(topic))
@@ -81,76 +81,84 @@ async fn shown(client: &mut RawClient, topic: &str, key: &str) -> (String, i8) {
 
 /// Produces until the response has `code`, and returns its log append time. Only Kafka gets
 /// retries, because its brokers learn of config changes asynchronously.
-pub(crate) async fn produces(client: &mut RawClient, topic: &str, batch: Bytes, code: i16) -> i64 {
+pub(crate) async fn expect_produce(
+    client: &mut RawClient,
+    topic: &str,
+    batch: Bytes,
+    code: i16,
+) -> i64 {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let tries = if on_kafka() { 200 } else { 1 };
-    let mut answer = ops::produce(client, topic, 0, batch.clone()).await.unwrap();
+    let mut result = ops::produce(client, topic, 0, batch.clone()).await.unwrap();
     for _ in 1..tries {
-        if answer.error_code == code {
+        if result.error_code == code {
             break;
         }
         pace.tick().await;
-        answer = ops::produce(client, topic, 0, batch.clone()).await.unwrap();
+        result = ops::produce(client, topic, 0, batch.clone()).await.unwrap();
     }
-    assert_eq!(answer.error_code, code, "{topic}");
-    answer.log_append_time_ms
+    assert_eq!(result.error_code, code, "{topic}");
+    result.log_append_time_ms
 }
 
-fn stamped(timestamp_ms: i64) -> Bytes {
+fn batch_at(timestamp_ms: i64) -> Bytes {
     let mut spec = P(-1, -1, -1, 1).spec();
     spec.timestamp_ms = timestamp_ms;
     spec.build()
 }
 
-pub(crate) fn of_bytes(len: usize) -> Bytes {
+pub(crate) fn batch_of_size(len: usize) -> Bytes {
     let mut spec = P(-1, -1, -1, 1).spec();
     spec.records = vec![Record::value("x".repeat(len))];
     spec.build()
 }
 
 #[tokio::test]
-async fn the_largest_batch_changes_at_run_time() {
+async fn max_message_bytes_changes_at_runtime() {
     let target = Target::shared();
     let mut client = target.with_topic("alter-size", 1).await;
     let key = "max.message.bytes";
-    produces(&mut client, "alter-size", of_bytes(2000), 0).await;
+    expect_produce(&mut client, "alter-size", batch_of_size(2000), 0).await;
     assert_eq!(set(&mut client, "alter-size", key, "1000").await, 0);
-    produces(&mut client, "alter-size", of_bytes(2000), 10).await;
-    produces(&mut client, "alter-size", of_bytes(500), 0).await;
+    expect_produce(&mut client, "alter-size", batch_of_size(2000), 10).await;
+    expect_produce(&mut client, "alter-size", batch_of_size(500), 0).await;
     assert_eq!(
-        shown(&mut client, "alter-size", key).await,
+        describe_config(&mut client, "alter-size", key).await,
         ("1000".to_owned(), 1)
     );
     let gone = [(key, DELETE, None)];
     assert_eq!(
-        change(&mut client, TOPIC, "alter-size", &gone, false).await,
+        alter(&mut client, TOPIC, "alter-size", &gone, false).await,
         0
     );
-    produces(&mut client, "alter-size", of_bytes(2000), 0).await;
+    expect_produce(&mut client, "alter-size", batch_of_size(2000), 0).await;
     assert_eq!(
-        shown(&mut client, "alter-size", key).await,
+        describe_config(&mut client, "alter-size", key).await,
         ("1048588".to_owned(), 5)
     );
 }
 
 #[tokio::test]
-async fn a_batch_that_is_larger_than_a_segment_is_refused() {
+async fn batch_larger_than_a_segment_is_rejected() {
     let target = Target::shared();
     let configs = [
         ("segment.bytes", "1048576"),
         ("max.message.bytes", "3000000"),
     ];
     let mut client = target.with_configs("alter-segment", 1, &configs).await;
-    produces(&mut client, "alter-segment", of_bytes(2_000_000), 18).await;
-    produces(&mut client, "alter-segment", of_bytes(1_000_000), 0).await;
+    expect_produce(&mut client, "alter-segment", batch_of_size(2_000_000), 18).await;
+    expect_produce(&mut client, "alter-segment", batch_of_size(1_000_000), 0).await;
 }
 
 #[tokio::test]
-async fn whose_clock_stamps_changes_at_run_time() {
+async fn timestamp_type_changes_at_runtime() {
     let target = Target::shared();
     let mut client = target.with_topic("alter-clock", 1).await;
     let key = "message.timestamp.type";
-    assert_eq!(produces(&mut client, "alter-clock", plain(1), 0).await, -1);
+    assert_eq!(
+        expect_produce(&mut client, "alter-clock", plain(1), 0).await,
+        -1
+    );
     assert_eq!(
         set(&mut client, "alter-clock", key, "LogAppendTime").await,
         0
@@ -160,7 +168,7 @@ async fn whose_clock_stamps_changes_at_run_time() {
     let mut at = -1;
     for _ in 0..tries {
         pace.tick().await;
-        at = produces(&mut client, "alter-clock", plain(1), 0).await;
+        at = expect_produce(&mut client, "alter-clock", plain(1), 0).await;
         if at >= 0 {
             break;
         }
@@ -169,25 +177,25 @@ async fn whose_clock_stamps_changes_at_run_time() {
 }
 
 #[tokio::test]
-async fn how_far_timestamps_may_lie_changes_at_run_time() {
+async fn timestamp_limits_change_at_runtime() {
     let target = Target::shared();
     let mut client = target.with_topic("alter-times", 1).await;
     let (past, future) = (now_ms() - 600_000, now_ms() + 600_000);
-    produces(&mut client, "alter-times", stamped(past), 0).await;
-    produces(&mut client, "alter-times", stamped(future), 0).await;
+    expect_produce(&mut client, "alter-times", batch_at(past), 0).await;
+    expect_produce(&mut client, "alter-times", batch_at(future), 0).await;
     let before = "message.timestamp.before.max.ms";
     let after = "message.timestamp.after.max.ms";
     assert_eq!(set(&mut client, "alter-times", before, "60000").await, 0);
-    produces(&mut client, "alter-times", stamped(past), 32).await;
-    produces(&mut client, "alter-times", stamped(future), 0).await;
+    expect_produce(&mut client, "alter-times", batch_at(past), 32).await;
+    expect_produce(&mut client, "alter-times", batch_at(future), 0).await;
     assert_eq!(set(&mut client, "alter-times", after, "60000").await, 0);
-    produces(&mut client, "alter-times", stamped(future), 32).await;
+    expect_produce(&mut client, "alter-times", batch_at(future), 32).await;
     // Use a fresh timestamp: the suite's shared one may be more than a minute old.
-    produces(&mut client, "alter-times", stamped(now_ms()), 0).await;
+    expect_produce(&mut client, "alter-times", batch_at(now_ms()), 0).await;
 }
 
 #[tokio::test]
-async fn what_is_altered_survives_a_kill() {
+async fn altered_config_survives_a_kill() {
     let target = Target::start(&[]);
     let mut client = target.with_topic("alter-kill", 1).await;
     assert_eq!(
@@ -199,12 +207,12 @@ async fn what_is_altered_survives_a_kill() {
     ops::await_topic(&mut client, "alter-kill", 1)
         .await
         .unwrap();
-    produces(&mut client, "alter-kill", of_bytes(2000), 10).await;
-    produces(&mut client, "alter-kill", of_bytes(500), 0).await;
+    expect_produce(&mut client, "alter-kill", batch_of_size(2000), 10).await;
+    expect_produce(&mut client, "alter-kill", batch_of_size(500), 0).await;
 }
 
 #[tokio::test]
-async fn the_old_request_replaces_everything() {
+async fn alter_configs_replaces_all_topic_configs() {
     let target = Target::shared();
     let configs = [
         ("max.message.bytes", "1000"),
@@ -221,14 +229,19 @@ async fn the_old_request_replaces_everything() {
             .with_configs(vec![config]);
         let request = AlterConfigsRequest::default().with_resources(vec![resource]);
         let response = client.call(&request, version).await.unwrap();
-        let answer = &response.responses[0];
+        let result = &response.responses[0];
         assert_eq!(
-            (answer.error_code, &answer.error_message),
+            (result.error_code, &result.error_message),
             (0, &None),
             "v{version}"
         );
         await_value(&mut client, "replaced", "max.message.bytes", (value, 1)).await;
-        assert_eq!(shown(&mut client, "replaced", "flush.messages").await.1, 5);
+        assert_eq!(
+            describe_config(&mut client, "replaced", "flush.messages")
+                .await
+                .1,
+            5
+        );
     }
 }
 
@@ -236,19 +249,19 @@ async fn the_old_request_replaces_everything() {
 async fn await_value(client: &mut RawClient, topic: &str, key: &str, wanted: (&str, i8)) {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let tries = if on_kafka() { 200 } else { 1 };
-    let mut found = shown(client, topic, key).await;
+    let mut found = describe_config(client, topic, key).await;
     for _ in 1..tries {
         if (found.0.as_str(), found.1) == wanted {
             break;
         }
         pace.tick().await;
-        found = shown(client, topic, key).await;
+        found = describe_config(client, topic, key).await;
     }
     assert_eq!((found.0.as_str(), found.1), wanted, "{key}");
 }
 
 #[tokio::test]
-async fn what_changes_nothing_is_accepted_and_the_rest_is_refused() {
+async fn topic_config_values_are_validated() {
     let target = Target::shared();
     let mut client = target.with_topic("alter-kinds", 1).await;
     for (key, value) in [
@@ -318,7 +331,7 @@ async fn what_changes_nothing_is_accepted_and_the_rest_is_refused() {
 }
 
 #[tokio::test]
-async fn lists_have_operations_of_their_own() {
+async fn append_and_subtract_apply_only_to_lists() {
     let target = Target::shared();
     let mut client = target.with_topic("alter-lists", 1).await;
     for (key, op, value, code) in [
@@ -331,8 +344,8 @@ async fn lists_have_operations_of_their_own() {
         ("no.such.key", APPEND, "1", 40),
     ] {
         let entry = [(key, op, Some(value))];
-        let answer = change(&mut client, TOPIC, "alter-lists", &entry, false).await;
-        assert_eq!(answer, code, "{op} {value} of {key}");
+        let result = alter(&mut client, TOPIC, "alter-lists", &entry, false).await;
+        assert_eq!(result, code, "{op} {value} of {key}");
     }
     await_value(&mut client, "alter-lists", "cleanup.policy", ("delete", 1)).await;
 }
@@ -344,20 +357,20 @@ async fn a_dry_run_changes_nothing() {
     for (value, code) in [("1000", 0), ("many", 40)] {
         let entry = [("max.message.bytes", SET, Some(value))];
         assert_eq!(
-            change(&mut client, TOPIC, "alter-dry", &entry, true).await,
+            alter(&mut client, TOPIC, "alter-dry", &entry, true).await,
             code
         );
     }
-    produces(&mut client, "alter-dry", of_bytes(2000), 0).await;
+    expect_produce(&mut client, "alter-dry", batch_of_size(2000), 0).await;
     let default = ("1048588".to_owned(), 5);
     assert_eq!(
-        shown(&mut client, "alter-dry", "max.message.bytes").await,
+        describe_config(&mut client, "alter-dry", "max.message.bytes").await,
         default
     );
 }
 
 #[tokio::test]
-async fn one_bad_config_of_a_resource_refuses_it_whole() {
+async fn one_invalid_config_rejects_the_whole_resource() {
     let target = Target::shared();
     let mut client = target.with_topic("alter-whole", 1).await;
     let entries = [
@@ -365,7 +378,7 @@ async fn one_bad_config_of_a_resource_refuses_it_whole() {
         ("message.timestamp.type", SET, Some("never")),
     ];
     assert_eq!(
-        change(&mut client, TOPIC, "alter-whole", &entries, false).await,
+        alter(&mut client, TOPIC, "alter-whole", &entries, false).await,
         40
     );
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![
@@ -394,7 +407,7 @@ async fn one_bad_config_of_a_resource_refuses_it_whole() {
 }
 
 #[tokio::test]
-async fn requests_that_contradict_themselves_are_refused() {
+async fn invalid_alter_requests_are_rejected() {
     let target = Target::shared();
     let mut client = target.with_topic("alter-bad", 1).await;
     let size = |op, value| ("max.message.bytes", op, value);
@@ -425,8 +438,8 @@ async fn requests_that_contradict_themselves_are_refused() {
         (BROKER, "77", vec![("num.partitions", SET, Some("1"))], 42),
         (BROKER, "x", vec![("num.partitions", SET, Some("1"))], 42),
     ] {
-        let answer = change(&mut client, kind, name, &entries, false).await;
-        assert_eq!(answer, code, "type {kind} {name:?} {entries:?}");
+        let result = alter(&mut client, kind, name, &entries, false).await;
+        assert_eq!(result, code, "type {kind} {name:?} {entries:?}");
     }
     let twice = resource(TOPIC, "alter-bad", &[size(SET, Some("1"))]);
     let request =
@@ -435,48 +448,63 @@ async fn requests_that_contradict_themselves_are_refused() {
     let mut codes = codes(&response);
     codes.dedup();
     assert_eq!(codes, [42]);
-    produces(&mut client, "alter-bad", of_bytes(2000), 0).await;
+    expect_produce(&mut client, "alter-bad", batch_of_size(2000), 0).await;
 }
 
 /// Every topic config that has an effect, and the test that sets it and checks that effect.
 const EFFECTS: [(&str, &str); 17] = [
     (
         "cleanup.policy",
-        "the_newest_record_of_every_key_stays_where_it_was",
+        "the_newest_record_of_every_key_keeps_its_offset",
     ),
     ("compression.gzip.level", "levels_take_effect"),
     ("compression.lz4.level", "levels_take_effect"),
     ("compression.type", "batches_are_recompressed"),
     ("compression.zstd.level", "levels_take_effect"),
-    ("delete.retention.ms", "a_tombstone_goes_after_its_time"),
-    ("max.compaction.lag.ms", "lags_and_the_ratio_say_when"),
-    ("max.message.bytes", "the_largest_batch_changes_at_run_time"),
+    (
+        "delete.retention.ms",
+        "tombstone_is_removed_after_delete_retention_ms",
+    ),
+    (
+        "max.compaction.lag.ms",
+        "compaction_respects_lags_and_dirty_ratio",
+    ),
+    ("max.message.bytes", "max_message_bytes_changes_at_runtime"),
     (
         "message.timestamp.after.max.ms",
-        "how_far_timestamps_may_lie_changes_at_run_time",
+        "timestamp_limits_change_at_runtime",
     ),
     (
         "message.timestamp.before.max.ms",
-        "how_far_timestamps_may_lie_changes_at_run_time",
+        "timestamp_limits_change_at_runtime",
     ),
     (
         "message.timestamp.type",
-        "whose_clock_stamps_changes_at_run_time",
+        "timestamp_type_changes_at_runtime",
     ),
-    ("min.cleanable.dirty.ratio", "lags_and_the_ratio_say_when"),
-    ("min.compaction.lag.ms", "lags_and_the_ratio_say_when"),
+    (
+        "min.cleanable.dirty.ratio",
+        "compaction_respects_lags_and_dirty_ratio",
+    ),
+    (
+        "min.compaction.lag.ms",
+        "compaction_respects_lags_and_dirty_ratio",
+    ),
     (
         "retention.bytes",
-        "the_oldest_segments_go_while_the_others_are_enough",
+        "retention_bytes_deletes_the_oldest_segments",
     ),
-    ("retention.ms", "a_segment_goes_by_its_largest_timestamp"),
+    (
+        "retention.ms",
+        "retention_ms_uses_the_largest_timestamp_of_a_segment",
+    ),
     (
         "segment.bytes",
-        "segments_are_as_large_as_the_topic_says_from_then_on",
+        "new_segment_bytes_applies_to_later_appends",
     ),
     (
         "segment.ms",
-        "timestamps_that_reach_far_begin_a_segment_once_the_topic_says_so",
+        "segment_ms_rolls_segments_by_record_timestamp",
     ),
 ];
 

@@ -16,17 +16,19 @@ use kafka_protocol::messages::{
     OffsetFetchRequest,
 };
 
-use crate::compaction::{EAGER, NOBODY, SOON, await_left, keyed, set};
+use crate::compaction::{
+    EAGER_COMPACTION, FAST_CLEANER, NO_PRODUCER, await_compacted, keyed, set_config,
+};
 use crate::fsyncs::counter;
-use crate::kit::{P, Target, differs, end_of, now_ms, plain, produce, skipped_on_kafka, text};
-use crate::passing::until;
+use crate::kit::{P, Target, differs, end_offset, now_ms, plain, produce, skipped_on_kafka, text};
+use crate::passing::wait_until;
 use crate::reading::{fetch_batch, fetch_request, partitions};
 
 /// Kills the gateway, runs the closure on its data directory, and restarts it.
-fn harmed(target: &Target, harm: impl FnOnce(&Path)) {
+fn restart_after(target: &Target, tamper: impl FnOnce(&Path)) {
     target.gateway(|gateway, data_dir| {
         gateway.process().kill().unwrap();
-        harm(&data_dir);
+        tamper(&data_dir);
         gateway.restart().unwrap();
     });
 }
@@ -36,16 +38,16 @@ fn overwrite(path: &Path, content: &[u8]) {
     file.write_all_at(content, 0).unwrap();
 }
 
-async fn still_works(client: &mut RawClient, topic: &str) {
+async fn assert_healthy(client: &mut RawClient, topic: &str) {
     ops::await_topic(client, topic, 1).await.unwrap();
-    let end = end_of(client, topic).await;
+    let end = end_offset(client, topic).await;
     let sent = produce(client, topic, plain(1)).await;
     assert_eq!(sent, (0, end));
     let stored = fetch_batch(client, topic, end).await;
     assert_eq!(stored[..8], end.to_be_bytes());
 }
 
-async fn produced(client: &mut RawClient, topic: &str) -> i16 {
+async fn produce_code(client: &mut RawClient, topic: &str) -> i16 {
     ops::produce(client, topic, 0, plain(1))
         .await
         .unwrap()
@@ -53,7 +55,7 @@ async fn produced(client: &mut RawClient, topic: &str) -> i16 {
 }
 
 #[tokio::test]
-async fn a_damaged_topic_file_takes_one_topic_offline() {
+async fn corrupt_topic_file_takes_one_topic_offline() {
     if skipped_on_kafka() {
         return;
     }
@@ -64,12 +66,12 @@ async fn a_damaged_topic_file_takes_one_topic_offline() {
         .unwrap();
     assert_eq!(produce(&mut client, "hurt", plain(1)).await, (0, 0));
     let garbage = b"{\"topicId\": no json";
-    harmed(&target, |data_dir| {
+    restart_after(&target, |data_dir| {
         overwrite(&data_dir.join("hurt/.topic-id.json"), garbage);
     });
     let mut client = target.connect().await;
-    still_works(&mut client, "healthy").await;
-    assert_eq!(produced(&mut client, "hurt").await, 56);
+    assert_healthy(&mut client, "healthy").await;
+    assert_eq!(produce_code(&mut client, "hurt").await, 56);
     let fetch = fetch_request("hurt", &[(0, 0)]);
     let fetched = client.call(&fetch, 12).await.unwrap();
     assert_eq!(partitions(&fetched)[0].error_code, 56);
@@ -77,8 +79,8 @@ async fn a_damaged_topic_file_takes_one_topic_offline() {
     let listed = listed.unwrap_err().to_string();
     assert!(listed.contains("ListOffsets hurt-0: 56 "), "{listed}");
     // Metadata must not auto-create an empty topic in its place.
-    let asked = ops::metadata(&mut client, "hurt").await.unwrap();
-    assert_eq!(asked.topics[0].error_code, 5);
+    let metadata = ops::metadata(&mut client, "hurt").await.unwrap();
+    assert_eq!(metadata.topics[0].error_code, 5);
     let created = ops::create_topic(&mut client, "hurt", 1, &[]).await;
     let created = created.unwrap_err().to_string();
     assert!(created.contains("CreateTopics hurt: 56 "), "{created}");
@@ -86,8 +88,8 @@ async fn a_damaged_topic_file_takes_one_topic_offline() {
     assert!(deleted.to_string().contains(" 56 "), "{deleted}");
     let ready = target.admin("/readyz?verbose");
     assert_eq!(ready.status, 200, "{ready:?}");
-    let said = "[~]files degraded: 1 corrupt, including hurt/.topic-id.json";
-    assert!(ready.body.contains(said), "{ready:?}");
+    let expected = "[~]files degraded: 1 corrupt, including hurt/.topic-id.json";
+    assert!(ready.body.contains(expected), "{ready:?}");
     assert_eq!(counter(&target, "fencepost_damaged_files "), 1);
     target.gateway(|gateway, data_dir| {
         let path = data_dir.join("hurt/.topic-id.json");
@@ -113,7 +115,7 @@ fn journals(data_dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Flips one bit in the first occurrence of `needle` in the journals. Returns that file.
-fn flip(data_dir: &Path, needle: &[u8]) -> PathBuf {
+fn flip_bit(data_dir: &Path, needle: &[u8]) -> PathBuf {
     for path in journals(data_dir) {
         let content = fs::read(&path).unwrap();
         let at = content
@@ -154,22 +156,22 @@ async fn a_flipped_bit_in_the_journal_is_never_served() {
         );
     }
     let mut file = PathBuf::new();
-    harmed(&target, |data_dir| {
+    restart_after(&target, |data_dir| {
         assert!(journals(data_dir).len() > 2);
-        file = flip(data_dir, b"the value that will be damaged");
+        file = flip_bit(data_dir, b"the value that will be damaged");
     });
     let mut client = target.connect().await;
-    still_works(&mut client, "whole").await;
+    assert_healthy(&mut client, "whole").await;
     let response = client
         .call(&fetch_request("flipped", &[(0, 0)]), 12)
         .await
         .unwrap();
-    let answer = &partitions(&response)[0];
+    let partition = &partitions(&response)[0];
     assert!(
-        [2, 6, 56].contains(&answer.error_code),
-        "served or unknown: {answer:?}"
+        [2, 6, 56].contains(&partition.error_code),
+        "served or unknown: {partition:?}"
     );
-    let code = produced(&mut client, "flipped").await;
+    let code = produce_code(&mut client, "flipped").await;
     assert!([6, 56].contains(&code), "offline, not {code}");
     let name = file.file_name().unwrap().to_string_lossy().into_owned();
     let ready = target.admin("/readyz");
@@ -185,7 +187,7 @@ async fn a_flipped_bit_in_the_journal_is_never_served() {
 }
 
 #[tokio::test]
-async fn a_lost_index_is_built_again() {
+async fn missing_or_corrupt_index_is_rebuilt() {
     if skipped_on_kafka() {
         return;
     }
@@ -197,13 +199,13 @@ async fn a_lost_index_is_built_again() {
     }
     let before = fetch_batch(&mut client, "indexed", 0).await;
     for garbage in [false, true] {
-        harmed(&target, |data_dir| {
+        restart_after(&target, |data_dir| {
             let index = data_dir.join("index");
             assert!(index.is_dir());
             if garbage {
-                scribble(&sled(&index));
+                overwrite_with_garbage(&sled_dir(&index));
             } else {
-                fs::remove_dir_all(sled(&index)).unwrap();
+                fs::remove_dir_all(sled_dir(&index)).unwrap();
             }
         });
         let mut client = target.connect().await;
@@ -215,11 +217,11 @@ async fn a_lost_index_is_built_again() {
 }
 
 /// Overwrites every file below `dir` with noise.
-fn scribble(dir: &Path) {
+fn overwrite_with_garbage(dir: &Path) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            scribble(&path);
+            overwrite_with_garbage(&path);
         } else {
             overwrite(&path, &[0xa5; 5000]);
         }
@@ -227,38 +229,41 @@ fn scribble(dir: &Path) {
 }
 
 /// The sled directory inside `index`, which also holds the cluster ID.
-fn sled(index: &Path) -> PathBuf {
+fn sled_dir(index: &Path) -> PathBuf {
     let found = fs::read_dir(index).unwrap().map(|entry| entry.unwrap());
     let mut directories = found.map(|entry| entry.path()).filter(|path| path.is_dir());
     directories.next().unwrap()
 }
 
 #[tokio::test]
-async fn a_volume_of_another_cluster_is_refused() {
+async fn volume_of_another_cluster_is_rejected() {
     if skipped_on_kafka() {
         return;
     }
     let target = Target::start(&[]);
     let mut client = target.with_topic("remembered", 1).await;
     assert_eq!(produce(&mut client, "remembered", plain(1)).await, (0, 0));
-    let refused = target.gateway(|gateway, data_dir| {
+    let rejected = target.gateway(|gateway, data_dir| {
         gateway.process().kill().unwrap();
         let cluster = data_dir.join("__cluster/cluster.json");
         let kept = fs::read(&cluster).unwrap();
         fs::remove_file(&cluster).unwrap();
-        let refused = gateway.restart().unwrap_err();
+        let rejected = gateway.restart().unwrap_err();
         overwrite(&cluster, &kept);
         gateway.restart().unwrap();
-        format!("{refused:#}")
+        format!("{rejected:#}")
     });
-    assert!(refused.contains("cluster.json"), "{refused}");
-    assert_eq!(end_of(&mut target.connect().await, "remembered").await, 1);
+    assert!(rejected.contains("cluster.json"), "{rejected}");
+    assert_eq!(
+        end_offset(&mut target.connect().await, "remembered").await,
+        1
+    );
 }
 
 /// Asserts that clients and operators see the only shard as offline, with `path` as the cause.
-async fn is_offline(target: &Target, topic: &str, path: &str) {
+async fn assert_shard_offline(target: &Target, topic: &str, path: &str) {
     let mut client = target.connect().await;
-    assert_eq!(produced(&mut client, topic).await, 56);
+    assert_eq!(produce_code(&mut client, topic).await, 56);
     let fetched = client.call(&fetch_request(topic, &[(0, 0)]), 12).await;
     assert_eq!(partitions(&fetched.unwrap())[0].error_code, 56);
     let metadata = ops::metadata(&mut client, topic).await.unwrap();
@@ -283,7 +288,7 @@ async fn is_offline(target: &Target, topic: &str, path: &str) {
 }
 
 #[tokio::test]
-async fn a_journal_file_that_is_gone_after_a_kill_takes_its_shard_offline() {
+async fn missing_journal_file_after_a_kill_takes_its_shard_offline() {
     if skipped_on_kafka() {
         return;
     }
@@ -291,34 +296,39 @@ async fn a_journal_file_that_is_gone_after_a_kill_takes_its_shard_offline() {
     let mut client = target.with_topic("acknowledged", 1).await;
     assert_eq!(produce(&mut client, "acknowledged", plain(1)).await, (0, 0));
     let (mut file, mut kept) = (PathBuf::new(), PathBuf::new());
-    harmed(&target, |data_dir| {
+    restart_after(&target, |data_dir| {
         file = journals(data_dir).pop().unwrap();
         kept = file.with_extension("kept");
         fs::rename(&file, &kept).unwrap();
     });
     let name = file.file_name().unwrap().to_str().unwrap();
-    is_offline(&target, "acknowledged", name).await;
-    harmed(&target, |_| fs::rename(&kept, &file).unwrap());
-    assert_eq!(end_of(&mut target.connect().await, "acknowledged").await, 1);
+    assert_shard_offline(&target, "acknowledged", name).await;
+    restart_after(&target, |_| fs::rename(&kept, &file).unwrap());
+    assert_eq!(
+        end_offset(&mut target.connect().await, "acknowledged").await,
+        1
+    );
 }
 
 /// Contents of the quarantined files whose name contains `part`.
-fn copies(data_dir: &Path, part: &str) -> Vec<Vec<u8>> {
+fn quarantined_copies(data_dir: &Path, part: &str) -> Vec<Vec<u8>> {
     let Ok(dir) = fs::read_dir(data_dir.join("__cluster/quarantine")) else {
         return Vec::new();
     };
     let files = dir.map(|entry| entry.unwrap());
-    let of = files.filter(|entry| entry.file_name().to_string_lossy().contains(part));
-    of.map(|entry| fs::read(entry.path()).unwrap()).collect()
+    let matching = files.filter(|entry| entry.file_name().to_string_lossy().contains(part));
+    matching
+        .map(|entry| fs::read(entry.path()).unwrap())
+        .collect()
 }
 
 /// Ways to corrupt a file: overwrite it with garbage, empty it, or cut it in half.
-const HARMS: [&str; 3] = ["garbage", "empty", "half"];
+const CORRUPTIONS: [&str; 3] = ["garbage", "empty", "half"];
 
 /// Corrupts a file and returns its new content.
-fn harm(path: &Path, how: &str) -> Vec<u8> {
+fn corrupt(path: &Path, how: &str) -> Vec<u8> {
     let whole = fs::read(path).unwrap();
-    let harmed = match how {
+    let corrupted = match how {
         "garbage" => b"{\"later\": no json".to_vec(),
         "empty" => Vec::new(),
         _ => {
@@ -327,81 +337,85 @@ fn harm(path: &Path, how: &str) -> Vec<u8> {
             content[..content.len() / 2].to_vec()
         }
     };
-    overwrite(path, &harmed);
-    harmed
+    overwrite(path, &corrupted);
+    corrupted
 }
 
 #[tokio::test]
-async fn a_damaged_json_file_of_a_shard_takes_it_offline_and_is_kept() {
+async fn corrupt_shard_file_is_kept_and_takes_the_shard_offline() {
     if skipped_on_kafka() {
         return;
     }
     for name in ["seals.json", "newest.json"] {
-        for how in HARMS {
+        for how in CORRUPTIONS {
             let target = Target::start(&[]);
             let mut client = target.with_topic("sealed", 1).await;
             assert_eq!(produce(&mut client, "sealed", plain(1)).await, (0, 0));
             // A restart seals the previous process's journal files.
             target.kill_and_restart();
             let path = format!("__store/shard-0/{name}");
-            let (mut whole, mut harmed_bytes) = (Vec::new(), Vec::new());
-            harmed(&target, |data_dir| {
+            let (mut whole, mut corrupt_bytes) = (Vec::new(), Vec::new());
+            restart_after(&target, |data_dir| {
                 whole = fs::read(data_dir.join(&path)).unwrap();
-                harmed_bytes = harm(&data_dir.join(&path), how);
+                corrupt_bytes = corrupt(&data_dir.join(&path), how);
             });
-            is_offline(&target, "sealed", &path).await;
+            assert_shard_offline(&target, "sealed", &path).await;
             assert_eq!(counter(&target, "fencepost_damaged_files "), 1);
             target.gateway(|_, data_dir| {
                 let kept = fs::read(data_dir.join(&path)).unwrap();
-                assert_eq!(kept, harmed_bytes, "{name}, {how}");
-                let copy = (how != "empty").then(|| harmed_bytes.clone());
-                assert_eq!(copies(&data_dir, name), Vec::from_iter(copy));
+                assert_eq!(kept, corrupt_bytes, "{name}, {how}");
+                let copy = (how != "empty").then(|| corrupt_bytes.clone());
+                assert_eq!(quarantined_copies(&data_dir, name), Vec::from_iter(copy));
             });
-            harmed(&target, |data_dir| overwrite(&data_dir.join(&path), &whole));
-            still_works(&mut target.connect().await, "sealed").await;
+            restart_after(&target, |data_dir| overwrite(&data_dir.join(&path), &whole));
+            assert_healthy(&mut target.connect().await, "sealed").await;
         }
     }
 }
 
 #[tokio::test]
-async fn damaged_producer_ids_are_not_given_out_and_nothing_else_stops() {
+async fn corrupt_producer_id_file_blocks_only_init_producer_id() {
     if skipped_on_kafka() {
         return;
     }
-    for how in HARMS {
+    for how in CORRUPTIONS {
         let target = Target::start(&[]);
         let mut client = target.with_topic("numbered", 1).await;
         let (id, epoch) = ops::init_producer_id(&mut client).await.unwrap();
         let sent = produce(&mut client, "numbered", P(id, epoch, 0, 1).batch()).await;
         assert_eq!(sent, (0, 0));
-        let (mut path, mut harmed_bytes) = (PathBuf::new(), Vec::new());
-        harmed(&target, |data_dir| {
+        let (mut path, mut corrupt_bytes) = (PathBuf::new(), Vec::new());
+        restart_after(&target, |data_dir| {
             let dir = data_dir.join("__cluster/producer_ids");
             let files = fs::read_dir(dir)
                 .unwrap()
                 .map(|entry| entry.unwrap().path());
             path = files.last().unwrap();
-            harmed_bytes = harm(&path, how);
+            corrupt_bytes = corrupt(&path, how);
         });
         let mut client = target.connect().await;
         let request = InitProducerIdRequest::default().with_transactional_id(None);
-        let refused = client.call(&request, 4).await.unwrap();
+        let rejected = client.call(&request, 4).await.unwrap();
         assert_eq!(
-            (refused.error_code, refused.producer_id.0),
+            (rejected.error_code, rejected.producer_id.0),
             (14, -1),
             "{how}"
         );
         // Producers that have an ID, and those that need none, are unaffected.
         let sent = produce(&mut client, "numbered", P(id, epoch, 1, 1).batch()).await;
         assert_eq!(sent, (0, 1));
-        still_works(&mut client, "numbered").await;
+        assert_healthy(&mut client, "numbered").await;
         let name = path.file_name().unwrap().to_str().unwrap();
         assert!(target.admin("/readyz").body.contains(name));
         assert_eq!(counter(&target, "fencepost_damaged_files "), 1);
         target.gateway(|gateway, data_dir| {
-            assert_eq!(fs::read(&path).unwrap(), harmed_bytes, "{how}: kept");
-            let copy = (how != "empty").then(|| harmed_bytes.clone());
-            assert_eq!(copies(&data_dir, name), Vec::from_iter(copy), "{how}");
+            assert_eq!(fs::read(&path).unwrap(), corrupt_bytes, "{how}: kept");
+            let copy = (how != "empty").then(|| corrupt_bytes.clone());
+            assert_eq!(
+                quarantined_copies(&data_dir, name),
+                Vec::from_iter(copy),
+                "{how}"
+            );
             let log = gateway.log().unwrap();
             assert!(log.contains(name), "{how}: {log}");
             assert!(!log.contains("panicked"), "{how}: {log}");
@@ -411,7 +425,7 @@ async fn damaged_producer_ids_are_not_given_out_and_nothing_else_stops() {
 
 /// These files are derived from the log, so corrupt ones are ignored and rewritten.
 #[tokio::test]
-async fn damaged_snapshots_and_manifests_cost_nothing_but_a_replay() {
+async fn corrupt_snapshots_and_manifests_are_rebuilt_from_the_log() {
     if skipped_on_kafka() {
         return;
     }
@@ -420,7 +434,7 @@ async fn damaged_snapshots_and_manifests_cost_nothing_but_a_replay() {
         "producer-state.snapshot",
         "txn-index.snapshot",
     ];
-    for how in HARMS {
+    for how in CORRUPTIONS {
         let target = Target::start(&[]);
         let mut client = target.with_topic("snapped", 1).await;
         ops::create_topic(&mut client, "other", 1, &[])
@@ -436,12 +450,12 @@ async fn damaged_snapshots_and_manifests_cost_nothing_but_a_replay() {
             assert!(gateway.stop().unwrap().success());
             for file in files {
                 let path = data_dir.join("snapped/0").join(file);
-                left.push((file, harm(&path, how)));
+                left.push((file, corrupt(&path, how)));
             }
             gateway.restart().unwrap();
         });
         let mut client = target.connect().await;
-        still_works(&mut client, "other").await;
+        assert_healthy(&mut client, "other").await;
         for (sequence, offset) in [(0, 0), (3, 3), (4, 4)] {
             let sent = produce(&mut client, "snapped", P(7, 0, sequence, 1).batch()).await;
             assert_eq!(sent, (0, offset), "{how}: sequence {sequence}");
@@ -449,18 +463,22 @@ async fn damaged_snapshots_and_manifests_cost_nothing_but_a_replay() {
         let skipped = produce(&mut client, "snapped", P(7, 0, 9, 1).batch()).await;
         assert_eq!(skipped.0, 45, "{how}");
         // Other implementations write an empty file to mean "no snapshot".
-        let damaged = if how == "empty" { 0 } else { 3 };
-        assert_eq!(counter(&target, "fencepost_damaged_files "), damaged);
+        let corrupt_files = if how == "empty" { 0 } else { 3 };
+        assert_eq!(counter(&target, "fencepost_damaged_files "), corrupt_files);
         target.gateway(|gateway, data_dir| {
             assert!(gateway.stop().unwrap().success());
             let log = gateway.log().unwrap();
-            for (file, harmed_bytes) in &left {
+            for (file, corrupt_bytes) in &left {
                 let path = data_dir.join("snapped/0").join(file);
-                assert_ne!(&fs::read(path).unwrap(), harmed_bytes, "{how}: {file}");
-                let said = log.contains(&format!("snapped/0/{file}"));
-                assert_eq!(said, damaged > 0, "{how}: {file}: {log}");
-                let copy = (damaged > 0).then(|| harmed_bytes.clone());
-                assert_eq!(copies(&data_dir, file), Vec::from_iter(copy), "{how}");
+                assert_ne!(&fs::read(path).unwrap(), corrupt_bytes, "{how}: {file}");
+                let logged = log.contains(&format!("snapped/0/{file}"));
+                assert_eq!(logged, corrupt_files > 0, "{how}: {file}: {log}");
+                let copy = (corrupt_files > 0).then(|| corrupt_bytes.clone());
+                assert_eq!(
+                    quarantined_copies(&data_dir, file),
+                    Vec::from_iter(copy),
+                    "{how}"
+                );
             }
             gateway.restart().unwrap();
         });
@@ -474,7 +492,7 @@ async fn damaged_snapshots_and_manifests_cost_nothing_but_a_replay() {
 /// A truncated journal looks like one that simply ends there. Only the snapshot shows that more
 /// records were durable.
 #[tokio::test]
-async fn a_log_that_lost_its_end_is_reported() {
+async fn truncated_log_is_reported() {
     if skipped_on_kafka() {
         return;
     }
@@ -494,12 +512,12 @@ async fn a_log_that_lost_its_end_is_reported() {
     });
     let mut client = target.connect().await;
     ops::await_topic(&mut client, "cut", 1).await.unwrap();
-    let end = end_of(&mut client, "cut").await;
+    let end = end_offset(&mut client, "cut").await;
     assert!((1..40).contains(&end), "{end}");
     let missing = 40 - end;
     let ready = target.admin("/readyz").body;
-    let told = format!("for example, cut-0 lost {missing} offsets");
-    assert!(ready.contains(&told), "{ready}");
+    let expected = format!("for example, cut-0 lost {missing} offsets");
+    assert!(ready.contains(&expected), "{ready}");
     target.gateway(|gateway, _| {
         let log = gateway.log().unwrap();
         assert!(log.contains("acknowledged records are missing"), "{log}");
@@ -521,7 +539,7 @@ fn longest_journal(data_dir: &Path) -> PathBuf {
 /// Some clients check only the per-partition errors, and restart from the beginning if a partition
 /// has no offset.
 #[tokio::test]
-async fn a_group_that_cannot_be_read_is_an_error_at_each_partition() {
+async fn corrupt_group_file_fails_each_offset_fetch_partition() {
     if skipped_on_kafka() {
         return;
     }
@@ -538,7 +556,7 @@ async fn a_group_that_cannot_be_read_is_an_error_at_each_partition() {
         .with_topics(vec![topic]);
     let committed = client.call(&commit, 7).await.unwrap();
     assert_eq!(committed.topics[0].partitions[0].error_code, 0);
-    harmed(&target, |data_dir| {
+    restart_after(&target, |data_dir| {
         let file = data_dir.join("__cluster/__consumer_offsets/hurt.json");
         overwrite(&file, b"{\"group\": no json");
     });
@@ -563,22 +581,22 @@ async fn a_group_that_cannot_be_read_is_an_error_at_each_partition() {
 }
 
 #[tokio::test]
-async fn compaction_goes_on_behind_a_damaged_file_and_brings_no_deleted_key_back() {
+async fn compaction_continues_past_a_corrupt_file_and_keeps_tombstones() {
     if skipped_on_kafka() {
         return;
     }
-    let target = Target::start(&SOON);
+    let target = Target::start(&FAST_CLEANER);
     target.with_topic("hurt", 1).await;
-    let mut client = target.with_configs("table", 1, &EAGER).await;
+    let mut client = target.with_configs("table", 1, &EAGER_COMPACTION).await;
     let send = async |client: &mut RawClient, topic, key, value| {
-        let batch = keyed(NOBODY, now_ms(), &[(key, value)]);
+        let batch = keyed(NO_PRODUCER, now_ms(), &[(key, value)]);
         let (code, offset) = produce(client, topic, batch).await;
         assert_eq!(code, 0);
         (offset, key.to_owned(), value.map(str::to_owned))
     };
     send(&mut client, "hurt", "k", Some("a bit of this")).await;
     let old = send(&mut client, "table", "deleted", Some("old")).await;
-    harmed(&target, |data_dir| {
+    restart_after(&target, |data_dir| {
         let path = &journals(data_dir)[0];
         let mut bytes = fs::read(path).unwrap();
         let at = bytes.windows(13).position(|at| at == b"a bit of this");
@@ -588,8 +606,8 @@ async fn compaction_goes_on_behind_a_damaged_file_and_brings_no_deleted_key_back
     let mut client = target.connect().await;
     ops::await_topic(&mut client, "table", 1).await.unwrap();
     let tombstone = send(&mut client, "table", "deleted", None).await;
-    set(&mut client, "table", "delete.retention.ms", "0").await;
-    set(&mut client, "table", "cleanup.policy", "compact").await;
+    set_config(&mut client, "table", "delete.retention.ms", "0").await;
+    set_config(&mut client, "table", "cleanup.policy", "compact").await;
     // The second pass would normally remove the tombstone and resurrect the key. The passes after
     // the restart have no state from the earlier ones.
     for pass in 0..6 {
@@ -600,8 +618,8 @@ async fn compaction_goes_on_behind_a_damaged_file_and_brings_no_deleted_key_back
         }
         send(&mut client, "table", "hot", Some("goes")).await;
         let hot = send(&mut client, "table", "hot", Some("stays")).await;
-        await_left(&mut client, "table", &[old.clone(), tombstone.clone(), hot]).await;
+        await_compacted(&mut client, "table", &[old.clone(), tombstone.clone(), hot]).await;
     }
     let gauge = "fencepost_compaction_uncleanable_partitions ";
-    until("it is shown", || counter(&target, gauge) == 1).await;
+    wait_until("it is shown", || counter(&target, gauge) == 1).await;
 }

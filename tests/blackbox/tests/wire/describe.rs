@@ -21,7 +21,7 @@ const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
 const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
 
 #[tokio::test]
-async fn the_cluster_describes_itself() {
+async fn describe_cluster_matches_metadata() {
     let target = Target::shared();
     let mut client = target.connect().await;
     let metadata = ops::metadata(&mut client, "none").await.unwrap();
@@ -82,7 +82,7 @@ async fn page(
 /// Name, error code and partitions of every topic, and the next cursor.
 type Page = (Vec<(String, i16, Vec<i32>)>, Option<(String, i32)>);
 
-fn seen(response: &DescribeTopicPartitionsResponse) -> Page {
+fn summarize(response: &DescribeTopicPartitionsResponse) -> Page {
     let topics = response.topics.iter().map(|topic| {
         let name = topic.name.as_ref().map_or("", |name| name.as_str());
         let partitions = topic.partitions.iter().map(|p| p.partition_index);
@@ -124,7 +124,11 @@ async fn topics_are_described_page_by_page() {
         (9, Some(("page-b", 7)), vec![one("page-b", &[])], None),
     ] {
         let response = page(&mut client, &names, limit, cursor).await;
-        assert_eq!(seen(&response), (topics, next), "{limit} from {cursor:?}");
+        assert_eq!(
+            summarize(&response),
+            (topics, next),
+            "{limit} from {cursor:?}"
+        );
     }
     let response = page(&mut client, &["page-a"], 1, None).await;
     let topic = &response.topics[0];
@@ -139,15 +143,15 @@ async fn topics_are_described_page_by_page() {
     assert!(partition.offline_replicas.is_empty());
     // An empty topic list means all topics, starting at the cursor.
     let response = page(&mut client, &[], 2, Some(("page-a", 1))).await;
-    assert_eq!(seen(&response).0[0], one("page-a", &[1, 2]));
+    assert_eq!(summarize(&response).0[0], one("page-a", &[1, 2]));
 }
 
 #[tokio::test]
-async fn topics_that_are_not_there_have_codes() {
+async fn unknown_and_invalid_topics_get_error_codes() {
     let target = Target::shared();
     let mut client = target.with_topic("page-c", 1).await;
     let response = page(&mut client, &["page-c", "page-none", "page/bad"], 9, None).await;
-    let (topics, next) = seen(&response);
+    let (topics, next) = summarize(&response);
     let codes: BTreeMap<_, _> = topics
         .into_iter()
         .map(|(name, code, _)| (name, code))
@@ -305,7 +309,7 @@ fn by_name(result: &DescribeConfigsResult) -> BTreeMap<String, DescribeConfigsRe
 }
 
 #[tokio::test]
-async fn a_topic_shows_every_config_of_kafka() {
+async fn describe_configs_lists_every_kafka_topic_config() {
     let target = Target::shared();
     let mut client = target.with_topic("shown", 1).await;
     for version in 1..=4 {
@@ -318,8 +322,8 @@ async fn a_topic_shows_every_config_of_kafka() {
         for (name, config_type, default, broker) in TOPIC_CONFIGS {
             let config = &configs[name];
             // The suite sets `log.retention.ms`, and a new Kafka 4.3 cluster sets this one.
-            let of_kafka = on_kafka() && name == "min.insync.replicas";
-            let set = of_kafka || name == "retention.ms";
+            let set_by_kafka = on_kafka() && name == "min.insync.replicas";
+            let set = set_by_kafka || name == "retention.ms";
             let broker = match name {
                 "segment.ms" => differs("finest-key-is-shown", "", "log.roll.ms"),
                 _ => broker,
@@ -351,7 +355,7 @@ async fn a_topic_shows_every_config_of_kafka() {
 }
 
 #[tokio::test]
-async fn what_a_topic_sets_comes_before_what_the_broker_says() {
+async fn topic_config_overrides_the_broker_default() {
     let target = Target::start(&[("message.max.bytes", "3000000")]);
     let configs = [("max.message.bytes", "2000"), ("cleanup.policy", "delete")];
     let mut client = target.with_configs("sets", 1, &configs).await;
@@ -380,7 +384,7 @@ async fn what_a_topic_sets_comes_before_what_the_broker_says() {
 }
 
 #[tokio::test]
-async fn the_broker_shows_its_keys() {
+async fn describe_configs_returns_broker_configs() {
     let target = Target::shared();
     let mut client = target.connect().await;
     let metadata = ops::metadata(&mut client, "none").await.unwrap();
@@ -428,7 +432,7 @@ async fn the_broker_shows_its_keys() {
 
 /// Includes the configs that have no effect in Fencepost.
 #[tokio::test]
-async fn the_broker_shows_every_key_of_kafkas() {
+async fn describe_configs_lists_every_kafka_broker_config() {
     let target = Target::shared();
     let mut client = target.connect().await;
     let metadata = ops::metadata(&mut client, "none").await.unwrap();
@@ -473,7 +477,7 @@ async fn the_broker_shows_every_key_of_kafkas() {
 }
 
 #[tokio::test]
-async fn what_has_no_configs_is_refused() {
+async fn describe_configs_rejects_unknown_resources() {
     let target = Target::shared();
     let mut client = target.connect().await;
     for (kind, name, code) in [

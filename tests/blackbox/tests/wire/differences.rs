@@ -274,15 +274,15 @@ fn every_difference_is_tested() {
         include_str!("sessions.rs"),
         include_str!("topics.rs"),
         include_str!("transactions/crashes.rs"),
-        include_str!("transactions/held.rs"),
-        include_str!("transactions/reuse.rs"),
+        include_str!("transactions/held_markers.rs"),
+        include_str!("transactions/sequence_reuse.rs"),
         include_str!("transactions/verification.rs"),
         include_str!("trimming.rs"),
-        include_str!("txn_apis/adding.rs"),
+        include_str!("txn_apis/add_to_txn.rs"),
         include_str!("txn_apis/markers.rs"),
-        include_str!("txn_apis/ending.rs"),
-        include_str!("txn_apis/sessions.rs"),
-        include_str!("txn_apis/time.rs"),
+        include_str!("txn_apis/end_txn.rs"),
+        include_str!("txn_apis/init_producer_id.rs"),
+        include_str!("txn_apis/timeouts.rs"),
     ];
     for (name, reason) in KNOWN_DIFFERENCES {
         let quoted = format!("\"{name}\"");

@@ -6,14 +6,14 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ProduceRequest, TransactionalId};
 
 use crate::idempotence::patched;
-use crate::kit::{P, Target, codes, differs, end_of, on_kafka, plain, produce_request, text};
+use crate::kit::{P, Target, codes, differs, end_offset, on_kafka, plain, produce_request, text};
 
 const TOPIC: &str = "order-of-errors";
 
 /// Description, request version, request, and expected error code of its only partition.
 type Row = (&'static str, i16, ProduceRequest, i16);
 
-fn one(topic: &str, partition: i32, records: Bytes) -> ProduceRequest {
+fn single_batch(topic: &str, partition: i32, records: Bytes) -> ProduceRequest {
     produce_request(topic, &[(partition, Some(records))])
 }
 
@@ -47,130 +47,142 @@ fn rows() -> Vec<Row> {
         (
             "transactional without id, unknown topic",
             9,
-            one("no-such-topic", 0, transactional.clone()),
+            single_batch("no-such-topic", 0, transactional.clone()),
             53,
         ),
         (
             "transactional without id, bad CRC, acks 2",
             9,
-            one(TOPIC, 0, broken_crc(&transactional)).with_acks(2),
+            single_batch(TOPIC, 0, broken_crc(&transactional)).with_acks(2),
             53,
         ),
         (
             "length 13, unknown topic",
             9,
-            one("no-such-topic", 0, bad_length),
+            single_batch("no-such-topic", 0, bad_length),
             2,
         ),
         (
             "unknown topic, bad CRC",
             9,
-            one("no-such-topic", 0, broken_crc(&good)),
+            single_batch("no-such-topic", 0, broken_crc(&good)),
             3,
         ),
         (
             "unknown partition, acks 2",
             9,
-            one(TOPIC, 5, good.clone()).with_acks(2),
+            single_batch(TOPIC, 5, good.clone()).with_acks(2),
             3,
         ),
         (
             "unknown partition, no records",
             9,
-            one(TOPIC, 5, Bytes::new()),
+            single_batch(TOPIC, 5, Bytes::new()),
             3,
         ),
-        ("negative partition", 9, one(TOPIC, -1, good.clone()), 3),
+        (
+            "negative partition",
+            9,
+            single_batch(TOPIC, -1, good.clone()),
+            3,
+        ),
         (
             "no records, acks 2",
             9,
-            one(TOPIC, 0, Bytes::new()).with_acks(2),
+            single_batch(TOPIC, 0, Bytes::new()).with_acks(2),
             87,
         ),
-        ("zstd on v6, two batches", 6, one(TOPIC, 0, two(&zstd)), 76),
+        (
+            "zstd on v6, two batches",
+            6,
+            single_batch(TOPIC, 0, two(&zstd)),
+            76,
+        ),
         (
             "two batches, acks 2",
             9,
-            one(TOPIC, 0, two(&good)).with_acks(2),
+            single_batch(TOPIC, 0, two(&good)).with_acks(2),
             87,
         ),
         (
             "acks 2, base offset 1",
             9,
-            one(TOPIC, 0, base_1.clone()).with_acks(2),
+            single_batch(TOPIC, 0, base_1.clone()).with_acks(2),
             21,
         ),
         (
             "acks 2, bad CRC",
             9,
-            one(TOPIC, 0, broken_crc(&good)).with_acks(2),
+            single_batch(TOPIC, 0, broken_crc(&good)).with_acks(2),
             21,
         ),
         (
             "base offset 1, too large",
             9,
-            one(TOPIC, 0, huge_base_1),
+            single_batch(TOPIC, 0, huge_base_1),
             87,
         ),
         (
             "base offset 1, bad CRC",
             9,
-            one(TOPIC, 0, broken_crc(&base_1)),
+            single_batch(TOPIC, 0, broken_crc(&base_1)),
             87,
         ),
         (
             "too large, bad CRC",
             9,
-            one(TOPIC, 0, broken_crc(&huge())),
+            single_batch(TOPIC, 0, broken_crc(&huge())),
             10,
         ),
         (
             "bad CRC, control",
             9,
-            one(TOPIC, 0, broken_crc(&control)),
+            single_batch(TOPIC, 0, broken_crc(&control)),
             2,
         ),
-        ("control", 9, one(TOPIC, 0, control), 87),
+        ("control", 9, single_batch(TOPIC, 0, control), 87),
         (
             "bad CRC, stale epoch",
             9,
-            one(TOPIC, 0, broken_crc(&stale_gap)),
+            single_batch(TOPIC, 0, broken_crc(&stale_gap)),
             2,
         ),
         (
             "wrong count, wrong sequence",
             9,
-            one(TOPIC, 0, wrong_count),
+            single_batch(TOPIC, 0, wrong_count),
             87,
         ),
         (
             "stale epoch, wrong sequence",
             9,
-            one(TOPIC, 0, stale_gap),
+            single_batch(TOPIC, 0, stale_gap),
             47,
         ),
     ]
 }
 
 #[tokio::test]
-async fn the_first_check_that_fails_decides() {
+async fn first_failed_check_determines_the_error_code() {
     let target = Target::shared();
     let mut client = target.with_topic(TOPIC, 1).await;
-    let seed = one(TOPIC, 0, P(9, 1, 0, 1).batch());
+    let seed = single_batch(TOPIC, 0, P(9, 1, 0, 1).batch());
     assert_eq!(codes(&client.call(&seed, 9).await.unwrap()), [0]);
     for (what, version, request, code) in rows() {
         let response = client.call(&request, version).await.unwrap();
         assert_eq!(codes(&response), [code], "{what}");
     }
-    assert_eq!(end_of(&mut client, TOPIC).await, 1);
+    assert_eq!(end_offset(&mut client, TOPIC).await, 1);
     // The rejected batches did not change the producer's sequence.
-    let next = client.call(&one(TOPIC, 0, P(9, 1, 1, 1).batch()), 9).await;
+    let next = client
+        .call(&single_batch(TOPIC, 0, P(9, 1, 1, 1).batch()), 9)
+        .await;
     assert_eq!(codes(&next.unwrap()), [0]);
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 #[tokio::test]
-async fn t34_a_transactional_batch_without_an_id_refuses_every_partition() {
+async fn transactional_batch_without_an_id_fails_every_partition() {
     let target = Target::shared();
     let mut client = target.with_topic("t34", 2).await;
     let transactional = patched(&P(7, 0, 0, 1).batch(), 21, &[0, 0x10]);
@@ -188,8 +200,8 @@ async fn t34_a_transactional_batch_without_an_id_refuses_every_partition() {
     let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
     // NOT_ENOUGH_REPLICAS (19) is returned while the coordinator is unavailable or slow. Kafka may
     // first have to create its transaction topic.
-    let looks = if on_kafka() { 100 } else { 600 };
-    for _ in 0..looks {
+    let attempts = if on_kafka() { 100 } else { 600 };
+    for _ in 0..attempts {
         pace.tick().await;
         let response = client.call(&request, 11).await.unwrap();
         code = codes(&response)[0];
@@ -203,7 +215,7 @@ async fn t34_a_transactional_batch_without_an_id_refuses_every_partition() {
 }
 
 #[tokio::test]
-async fn a_partition_named_twice_loses_nothing_silently() {
+async fn duplicate_partition_in_produce_is_rejected() {
     let target = Target::shared();
     let mut client = target.with_topic("twice", 2).await;
     let data = [

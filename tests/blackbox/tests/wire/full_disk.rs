@@ -13,8 +13,8 @@ use blackbox::migration::{expect, expect_text};
 use blackbox::raw::batch::Record;
 use blackbox::raw::{RawClient, ops};
 
-use crate::compaction::{NOBODY, keyed, set};
-use crate::kit::{P, end_of, get, produce_request, skipped_on_kafka};
+use crate::compaction::{NO_PRODUCER, keyed, set_config};
+use crate::kit::{P, end_offset, get, produce_request, skipped_on_kafka};
 use crate::reading::fetch_batch;
 use crate::trimming;
 use crate::txn_apis::{self, Session, await_state};
@@ -77,7 +77,12 @@ fn batch(sequence: i32) -> bytes::Bytes {
 }
 
 /// Retries for up to a minute until the error code is in `wanted`. Any other must be retriable.
-async fn until(client: &mut RawClient, topic: &str, sequence: i32, wanted: &[i16]) -> (i16, i64) {
+async fn produce_until(
+    client: &mut RawClient,
+    topic: &str,
+    sequence: i32,
+    wanted: &[i16],
+) -> (i16, i64) {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..1200 {
         pace.tick().await;
@@ -94,7 +99,7 @@ async fn until(client: &mut RawClient, topic: &str, sequence: i32, wanted: &[i16
 
 #[tokio::test]
 #[ignore = "stage full-disks: needs root"]
-async fn a_full_disk_is_answered_and_forgiven() {
+async fn produce_is_retriable_on_a_full_disk_and_recovers() {
     if skipped_on_kafka() {
         return;
     }
@@ -108,7 +113,7 @@ async fn a_full_disk_is_answered_and_forgiven() {
         .unwrap();
     let mut next = 0;
     for _ in 0..10 {
-        let got = until(&mut client, "filled", next, &[0]).await;
+        let got = produce_until(&mut client, "filled", next, &[0]).await;
         assert_eq!(got, (0, i64::from(next)));
         next += 1;
     }
@@ -116,7 +121,7 @@ async fn a_full_disk_is_answered_and_forgiven() {
         disk.fill();
         // The first few batches fit into space that was already allocated.
         loop {
-            let (code, base) = until(&mut client, "filled", next, &[0, 7, 56]).await;
+            let (code, base) = produce_until(&mut client, "filled", next, &[0, 7, 56]).await;
             if code != 0 {
                 break;
             }
@@ -129,7 +134,7 @@ async fn a_full_disk_is_answered_and_forgiven() {
         assert_eq!(stored[..8], (i64::from(next) - 1).to_be_bytes());
         assert!(gateway.process().is_running().unwrap());
         disk.free();
-        let (_, base) = until(&mut client, "filled", next, &[0]).await;
+        let (_, base) = produce_until(&mut client, "filled", next, &[0]).await;
         assert_eq!(base, i64::from(next), "round {round}: once, and in order");
         next += 1;
     }
@@ -147,7 +152,7 @@ async fn a_full_disk_is_answered_and_forgiven() {
 
 #[tokio::test]
 #[ignore = "stage full-disks: needs root"]
-async fn what_needs_space_is_refused_with_a_retry() {
+async fn create_topics_on_a_full_disk_gets_a_retriable_error() {
     if skipped_on_kafka() {
         return;
     }
@@ -156,33 +161,33 @@ async fn what_needs_space_is_refused_with_a_retry() {
     let gateway = start(&disk.0.join("data"));
     let mut client = RawClient::connect(gateway.address()).await.unwrap();
     disk.fill();
-    let refused = ops::create_topic(&mut client, "no-room", 1, &[]).await;
-    let refused = refused.unwrap_err().to_string();
+    let rejected = ops::create_topic(&mut client, "no-room", 1, &[]).await;
+    let rejected = rejected.unwrap_err().to_string();
     assert!(
-        refused.contains("CreateTopics no-room: 7 ") || refused.contains("56"),
-        "{refused}"
+        rejected.contains("CreateTopics no-room: 7 ") || rejected.contains("56"),
+        "{rejected}"
     );
     disk.free();
     // Files that hit the full disk in the background may still have to be reopened.
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..1200 {
         pace.tick().await;
-        let Err(refused) = ops::create_topic(&mut client, "no-room", 1, &[]).await else {
+        let Err(rejected) = ops::create_topic(&mut client, "no-room", 1, &[]).await else {
             break;
         };
-        let refused = refused.to_string();
+        let rejected = rejected.to_string();
         assert!(
-            refused.contains(": 7 ") || refused.contains(": 56 "),
-            "{refused}"
+            rejected.contains(": 7 ") || rejected.contains(": 56 "),
+            "{rejected}"
         );
     }
-    assert_eq!(until(&mut client, "no-room", 0, &[0]).await, (0, 0));
+    assert_eq!(produce_until(&mut client, "no-room", 0, &[0]).await, (0, 0));
     ops::init_producer_id(&mut client).await.unwrap();
 }
 
 #[tokio::test]
 #[ignore = "stage full-disks: needs root"]
-async fn a_full_disk_is_shown_and_said_once() {
+async fn full_disk_is_reported_and_logged_once() {
     if skipped_on_kafka() {
         return;
     }
@@ -191,7 +196,7 @@ async fn a_full_disk_is_shown_and_said_once() {
     let disk = SmallDisk::mount(&dir.path().join("data"), 48);
     let gateway = start(&disk.0);
     let admin = |path: &str| get(&gateway.admin_address(), path);
-    let shown = |full: bool| {
+    let reports_full = |full: bool| {
         let metric = format!("fencepost_disk_full {}\n", u8::from(full));
         let degraded = admin("/readyz").body.contains("\ndisk: the disk is full");
         admin("/metrics").body.contains(&metric) && degraded == full
@@ -200,15 +205,15 @@ async fn a_full_disk_is_shown_and_said_once() {
     ops::create_topic(&mut client, "filled", 1, &[])
         .await
         .unwrap();
-    assert!(shown(false));
+    assert!(reports_full(false));
     for round in 1..=2 {
         disk.fill();
-        let mut refused = 0;
-        while refused < 20 {
-            let sent = ops::produce(&mut client, "filled", 0, plain_of(40_000)).await;
-            refused += i32::from(sent.unwrap().error_code != 0);
+        let mut rejected = 0;
+        while rejected < 20 {
+            let sent = ops::produce(&mut client, "filled", 0, batch_of_size(40_000)).await;
+            rejected += i32::from(sent.unwrap().error_code != 0);
         }
-        assert!(shown(true));
+        assert!(reports_full(true));
         assert_eq!(admin("/readyz").status, 200);
         assert!(
             admin("/metrics")
@@ -217,22 +222,22 @@ async fn a_full_disk_is_shown_and_said_once() {
         );
         disk.free();
         let mut pace = tokio::time::interval(Duration::from_millis(50));
-        while !shown(false) {
+        while !reports_full(false) {
             pace.tick().await;
         }
         let log = gateway.log().unwrap();
-        let said = |what: &str| log.lines().filter(|line| line.contains(what)).count();
-        assert_eq!(said("the disk is full"), round, "{log}");
-        assert_eq!(said("disk space is available again"), round, "{log}");
+        let logged = |what: &str| log.lines().filter(|line| line.contains(what)).count();
+        assert_eq!(logged("the disk is full"), round, "{log}");
+        assert_eq!(logged("disk space is available again"), round, "{log}");
         // The twenty rejections are not logged individually.
-        let loud = |line: &&str| line.contains("ERROR") || line.contains("WARN");
-        assert!(log.lines().filter(loud).count() < 10 * round, "{log}");
+        let is_warning = |line: &&str| line.contains("ERROR") || line.contains("WARN");
+        assert!(log.lines().filter(is_warning).count() < 10 * round, "{log}");
     }
 }
 
 /// Creates topic `kept`, fills the disk, and produces until a batch is rejected. Returns the number
 /// of acknowledged batches.
-async fn filled(disk: &SmallDisk) -> (Gateway, i32) {
+async fn start_and_fill(disk: &SmallDisk) -> (Gateway, i32) {
     let gateway = start(&disk.0);
     let mut client = RawClient::connect(gateway.address()).await.unwrap();
     ops::create_topic(&mut client, "kept", 1, &[])
@@ -253,25 +258,25 @@ async fn filled(disk: &SmallDisk) -> (Gateway, i32) {
 }
 
 /// Asserts that every acknowledged batch is stored, and that the rejected one can follow them.
-async fn has_kept(gateway: &Gateway, acknowledged: i32) {
+async fn assert_nothing_lost(gateway: &Gateway, acknowledged: i32) {
     let mut client = RawClient::connect(gateway.address()).await.unwrap();
     for offset in 0..acknowledged {
         let stored = fetch_batch(&mut client, "kept", i64::from(offset)).await;
         assert_eq!(stored[..8], i64::from(offset).to_be_bytes());
         assert_eq!(stored[53..57], offset.to_be_bytes(), "its sequence");
     }
-    let sent = until(&mut client, "kept", acknowledged, &[0]).await;
+    let sent = produce_until(&mut client, "kept", acknowledged, &[0]).await;
     assert_eq!(sent, (0, i64::from(acknowledged)));
 }
 
 /// Waits until startup has logged `times` times that it needs space. Returns the admin address.
-async fn waits_for_space(gateway: &mut Gateway, times: usize) -> String {
+async fn await_blocked_startup(gateway: &mut Gateway, times: usize) -> String {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     loop {
         pace.tick().await;
         let log = gateway.log().unwrap();
-        let mut said = log.lines().filter(|line| line.contains(WAITS));
-        if let Some(line) = said.nth(times - 1) {
+        let mut logged = log.lines().filter(|line| line.contains(WAITING_MESSAGE));
+        if let Some(line) = logged.nth(times - 1) {
             let (_, admin) = line.split_once("\"admin\":\"").unwrap();
             return admin.split('"').next().unwrap().to_owned();
         }
@@ -279,22 +284,22 @@ async fn waits_for_space(gateway: &mut Gateway, times: usize) -> String {
     }
 }
 
-const WAITS: &str = "startup is waiting for free space";
+const WAITING_MESSAGE: &str = "startup is waiting for free space";
 
 #[tokio::test]
 #[ignore = "stage full-disks: needs root"]
-async fn a_broker_that_is_killed_on_a_full_disk_comes_back_with_the_space() {
+async fn broker_killed_on_a_full_disk_starts_once_space_is_freed() {
     if skipped_on_kafka() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     // The broker's own log is outside the small disk.
     let disk = SmallDisk::mount(&dir.path().join("data"), 48);
-    let (mut gateway, acknowledged) = filled(&disk).await;
+    let (mut gateway, acknowledged) = start_and_fill(&disk).await;
     for round in 1..=2 {
         gateway.process().kill().unwrap();
         gateway.begin_restart().unwrap();
-        let admin = waits_for_space(&mut gateway, round).await;
+        let admin = await_blocked_startup(&mut gateway, round).await;
         let ready = get(&admin, "/readyz");
         assert_eq!(ready.status, 503, "{ready:?}");
         assert!(
@@ -306,25 +311,25 @@ async fn a_broker_that_is_killed_on_a_full_disk_comes_back_with_the_space() {
         assert_eq!(others.status, 503, "{others:?}");
         // Clients are disconnected instead of left waiting.
         let mut client = RawClient::connect(gateway.address()).await.unwrap();
-        let turned_away = ops::api_versions(&mut client).await.unwrap_err();
-        let turned_away = format!("{turned_away:#}");
-        assert!(!turned_away.contains("in time"), "{turned_away}");
+        let rejected = ops::api_versions(&mut client).await.unwrap_err();
+        let rejected = format!("{rejected:#}");
+        assert!(!rejected.contains("in time"), "{rejected}");
     }
     disk.free();
     gateway.await_start().unwrap();
-    has_kept(&gateway, acknowledged).await;
+    assert_nothing_lost(&gateway, acknowledged).await;
     let ready = get(&gateway.admin_address(), "/readyz");
     assert_eq!(ready.status, 200, "{ready:?}");
     let log = gateway.log().unwrap();
-    let loud = log.lines().filter(|line| line.contains("ERROR"));
+    let errors = log.lines().filter(|line| line.contains("ERROR"));
     // One "disk is full" from each of three processes, and one "waiting" from the last two.
-    assert_eq!(loud.count(), 5, "{log}");
+    assert_eq!(errors.count(), 5, "{log}");
     assert!(gateway.stop().unwrap().success());
 }
 
 #[tokio::test]
 #[ignore = "stage full-disks: needs root"]
-async fn a_broker_that_has_filled_its_disk_by_itself_starts_on_it() {
+async fn broker_starts_on_a_disk_that_it_filled_itself() {
     if skipped_on_kafka() {
         return;
     }
@@ -339,7 +344,7 @@ async fn a_broker_that_has_filled_its_disk_by_itself_starts_on_it() {
     ballast.write_all_at(&vec![7; 100 << 20], 0).unwrap();
     drop(ballast);
     let mut acknowledged = 0;
-    while until(&mut client, "kept", acknowledged, &[0, 7, 56])
+    while produce_until(&mut client, "kept", acknowledged, &[0, 7, 56])
         .await
         .0
         == 0
@@ -354,7 +359,7 @@ async fn a_broker_that_has_filled_its_disk_by_itself_starts_on_it() {
         assert_eq!(stored[..8], i64::from(offset).to_be_bytes());
     }
     // Startup may have released reserved space.
-    while until(&mut client, "kept", acknowledged, &[0, 7, 56])
+    while produce_until(&mut client, "kept", acknowledged, &[0, 7, 56])
         .await
         .0
         == 0
@@ -362,19 +367,19 @@ async fn a_broker_that_has_filled_its_disk_by_itself_starts_on_it() {
         acknowledged += 1;
     }
     disk.free();
-    let again = until(&mut client, "kept", acknowledged, &[0]).await;
+    let again = produce_until(&mut client, "kept", acknowledged, &[0]).await;
     assert_eq!(again, (0, i64::from(acknowledged)));
 }
 
 /// Sends a frame that makes the broker close the connection and log one line.
-async fn refused(gateway: &Gateway) {
-    let mut refused = RawClient::connect(gateway.address()).await.unwrap();
-    refused.send_frame(&[0x7f; 40]).await.unwrap();
-    assert_eq!(refused.receive_frame().await.unwrap(), None);
+async fn send_invalid_frame(gateway: &Gateway) {
+    let mut client = RawClient::connect(gateway.address()).await.unwrap();
+    client.send_frame(&[0x7f; 40]).await.unwrap();
+    assert_eq!(client.receive_frame().await.unwrap(), None);
 }
 
 /// Counts the files in `dir` whose name has this prefix and suffix.
-fn names(dir: &Path, begin: &str, end: &str) -> usize {
+fn count_files(dir: &Path, begin: &str, end: &str) -> usize {
     let names = fs::read_dir(dir).unwrap();
     let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let found = names.filter(|name| name.starts_with(begin) && name.ends_with(end));
@@ -383,7 +388,7 @@ fn names(dir: &Path, begin: &str, end: &str) -> usize {
 
 #[tokio::test]
 #[ignore = "stage full-disks: needs root"]
-async fn deleting_goes_on_where_others_have_filled_the_disk() {
+async fn deletion_works_on_a_disk_filled_by_another_process() {
     if skipped_on_kafka() {
         return;
     }
@@ -401,42 +406,45 @@ async fn deleting_goes_on_where_others_have_filled_the_disk() {
     for topic in ["trimmed", "deleted"] {
         ops::create_topic(&mut client, topic, 1, &[]).await.unwrap();
         for _ in 0..60 {
-            let sent = ops::produce(&mut client, topic, 0, plain_of(40_000)).await;
+            let sent = ops::produce(&mut client, topic, 0, batch_of_size(40_000)).await;
             assert_eq!(sent.unwrap().error_code, 0);
         }
     }
-    let held = || names(&disk.0.join("__cluster"), "room-", "") == 1;
+    let has_reserve = || count_files(&disk.0.join("__cluster"), "room-", "") == 1;
     let journal = disk.0.join("__store/shard-0/journal");
-    assert!(held() && names(&journal, "", ".log") >= 4);
+    assert!(has_reserve() && count_files(&journal, "", ".log") >= 4);
     disk.fill();
     let mut pace = tokio::time::interval(Duration::from_millis(50));
-    let mut refused = 0;
+    let mut rejected = 0;
     let lowered = ops::set_config(&mut client, "deleted", "retention.bytes", "100000000");
     lowered.await.unwrap();
-    while trimming::delete(&mut client, 2, "trimmed", &[(0, -1)]).await != [(0, 0, 60)] {
+    while trimming::delete_records(&mut client, 2, "trimmed", &[(0, -1)]).await != [(0, 0, 60)] {
         pace.tick().await;
-        refused += 1;
-        assert!(refused < 1200, "the records stay");
+        rejected += 1;
+        assert!(rejected < 1200, "the records stay");
     }
     while let Err(error) = ops::delete_topic(&mut client, "deleted").await {
         pace.tick().await;
-        refused += 1;
-        assert!(refused < 1200, "the topic stays: {error}");
+        rejected += 1;
+        assert!(rejected < 1200, "the topic stays: {error}");
     }
-    assert!(!held());
-    while names(&journal, "", ".log") > 2 {
+    assert!(!has_reserve());
+    while count_files(&journal, "", ".log") > 2 {
         pace.tick().await;
     }
     disk.free();
-    while !held() {
+    while !has_reserve() {
         pace.tick().await;
     }
-    assert_eq!(until(&mut client, "trimmed", 0, &[0]).await, (0, 60));
+    assert_eq!(
+        produce_until(&mut client, "trimmed", 0, &[0]).await,
+        (0, 60)
+    );
 }
 
 #[tokio::test]
 #[ignore = "stage full-disks: needs root"]
-async fn a_log_that_cannot_be_written_costs_lines_only() {
+async fn full_log_disk_loses_only_log_lines() {
     if skipped_on_kafka() {
         return;
     }
@@ -452,7 +460,7 @@ async fn a_log_that_cannot_be_written_costs_lines_only() {
     };
     let mut gateway = Gateway::start(&disk.0.join("data"), &options).unwrap();
     let lines = |gateway: &Gateway| gateway.log().unwrap().matches("connection closed").count();
-    refused(&gateway).await;
+    send_invalid_frame(&gateway).await;
     let mut pace = tokio::time::interval(Duration::from_millis(20));
     while lines(&gateway) == 0 {
         pace.tick().await;
@@ -464,7 +472,7 @@ async fn a_log_that_cannot_be_written_costs_lines_only() {
         .unwrap();
     for sequence in 0..100 {
         // Each logs one line. Together they overflow the log file's last page.
-        refused(&gateway).await;
+        send_invalid_frame(&gateway).await;
         let sent = ops::produce(&mut client, "kept", 0, batch(sequence)).await;
         assert_eq!(sent.unwrap().error_code, 0);
     }
@@ -478,30 +486,30 @@ async fn a_log_that_cannot_be_written_costs_lines_only() {
 
 #[tokio::test]
 #[ignore = "stage full-disks: needs root"]
-async fn sigterm_on_a_full_disk_is_an_orderly_stop() {
+async fn sigterm_on_a_full_disk_shuts_down_cleanly() {
     if skipped_on_kafka() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(&dir.path().join("data"), 48);
-    let (mut gateway, acknowledged) = filled(&disk).await;
+    let (mut gateway, acknowledged) = start_and_fill(&disk).await;
     assert_eq!(gateway.stop().unwrap().code(), Some(0));
     // A broker that is waiting for space also shuts down cleanly.
     gateway.begin_restart().unwrap();
-    waits_for_space(&mut gateway, 1).await;
+    await_blocked_startup(&mut gateway, 1).await;
     assert_eq!(gateway.stop().unwrap().code(), Some(0));
     disk.free();
     gateway.restart().unwrap();
-    has_kept(&gateway, acknowledged).await;
+    assert_nothing_lost(&gateway, acknowledged).await;
     let log = gateway.log().unwrap();
     assert!(!log.contains("panicked"), "{log}");
 }
 
 /// Opens a transaction of `tx` with one record in `kept`.
-async fn open(client: &mut RawClient) -> Session {
-    let session = txn_apis::begin(client, "tx").await;
-    let of = [("kept", &[0][..])];
-    let added = txn_apis::add(client, "tx", session, &of, 3).await;
+async fn open_transaction(client: &mut RawClient) -> Session {
+    let session = txn_apis::new_session(client, "tx").await;
+    let partitions = [("kept", &[0][..])];
+    let added = txn_apis::add(client, "tx", session, &partitions, 3).await;
     assert_eq!(added, [0]);
     let mut spec = P(session.0, session.1, 0, 1).spec();
     spec.attributes = 0x10;
@@ -514,7 +522,7 @@ async fn open(client: &mut RawClient) -> Session {
 
 #[tokio::test]
 #[ignore = "stage full-disks: needs root"]
-async fn a_transaction_that_a_full_disk_keeps_open_ends_once_with_the_space() {
+async fn commit_blocked_by_a_full_disk_completes_exactly_once() {
     if skipped_on_kafka() {
         return;
     }
@@ -528,7 +536,7 @@ async fn a_transaction_that_a_full_disk_keeps_open_ends_once_with_the_space() {
         .unwrap();
     let mut ended = 0;
     let session = loop {
-        let session = open(&mut client).await;
+        let session = open_transaction(&mut client).await;
         disk.fill();
         let commit = txn_apis::end_request("tx", session, true);
         let code = client.call(&commit, 3).await.unwrap().error_code;
@@ -543,8 +551,8 @@ async fn a_transaction_that_a_full_disk_keeps_open_ends_once_with_the_space() {
     };
     assert!(gateway.process().is_running().unwrap());
     disk.free();
-    let told = txn_apis::end(&mut client, "tx", session, true, 3).await;
-    assert_eq!(told.0, 0);
+    let response = txn_apis::end(&mut client, "tx", session, true, 3).await;
+    assert_eq!(response.0, 0);
     await_state(&mut client, "tx", "CompleteCommit").await;
     // One record and one marker per transaction.
     let end = 2 * (ended + 1);
@@ -556,16 +564,16 @@ async fn a_transaction_that_a_full_disk_keeps_open_ends_once_with_the_space() {
             client = RawClient::connect(gateway.address()).await.unwrap();
             await_state(&mut client, "tx", "CompleteCommit").await;
         }
-        assert_eq!(end_of(&mut client, "kept").await, end, "one marker");
-        let told = get(
+        assert_eq!(end_offset(&mut client, "kept").await, end, "one marker");
+        let response = get(
             &gateway.admin_address(),
             "/api/v1/topics/kept/partitions/0/lso",
         );
-        assert!(told.body.contains(&lso), "{told:?}");
+        assert!(response.body.contains(&lso), "{response:?}");
     }
 }
 
-fn plain_of(len: usize) -> bytes::Bytes {
+fn batch_of_size(len: usize) -> bytes::Bytes {
     let mut spec = P(-1, -1, -1, 0).spec();
     spec.records = vec![Record::value(vec![b'x'; len])];
     spec.build()
@@ -573,7 +581,7 @@ fn plain_of(len: usize) -> bytes::Bytes {
 
 #[tokio::test]
 #[ignore = "stage full-disks: needs root"]
-async fn deleting_or_compacting_one_of_two_topics_that_share_all_files_makes_room() {
+async fn deleting_or_compacting_an_interleaved_topic_frees_space() {
     if skipped_on_kafka() {
         return;
     }
@@ -600,7 +608,7 @@ async fn deleting_or_compacting_one_of_two_topics_that_share_all_files_makes_roo
         for topic in ["kept", "deleted"] {
             ops::create_topic(&mut client, topic, 1, &[]).await.unwrap();
         }
-        let batch = keyed(NOBODY, 0, &[("k", Some(&"v".repeat(100_000)))]);
+        let batch = keyed(NO_PRODUCER, 0, &[("k", Some(&"v".repeat(100_000)))]);
         let send = async |client: &mut RawClient, topic| {
             let sent = ops::produce(client, topic, 0, batch.clone()).await;
             let code = sent.unwrap().error_code;
@@ -617,16 +625,19 @@ async fn deleting_or_compacting_one_of_two_topics_that_share_all_files_makes_roo
             sent += 1;
         }
         if compact {
-            set(&mut client, "deleted", "cleanup.policy", "compact").await;
+            set_config(&mut client, "deleted", "cleanup.policy", "compact").await;
         } else {
             ops::delete_topic(&mut client, "deleted").await.unwrap();
         }
-        let (mut pace, mut refused) = (tokio::time::interval(Duration::from_millis(50)), 0);
+        let (mut pace, mut rejected) = (tokio::time::interval(Duration::from_millis(50)), 0);
         for _ in 0..sent / 4 {
             while !send(&mut client, "kept").await {
                 pace.tick().await;
-                refused += 1;
-                assert!(refused < 2400, "{store} stays full: {stay} of 5, {compact}");
+                rejected += 1;
+                assert!(
+                    rejected < 2400,
+                    "{store} stays full: {stay} of 5, {compact}"
+                );
             }
         }
     }

@@ -42,7 +42,7 @@ const SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x01t\xff\xff\xff\xff";
 
 /// Parameters of a JoinGroup. Fields that the request version lacks are omitted.
 #[derive(Debug, Clone)]
-pub(crate) struct Joining {
+pub(crate) struct JoinParams {
     group: &'static str,
     member: String,
     pub(crate) instance: Option<&'static str>,
@@ -52,8 +52,8 @@ pub(crate) struct Joining {
 }
 
 /// The timeouts are long, so that members do not expire on a stalled test machine.
-pub(crate) fn joining(group: &'static str, member: &str) -> Joining {
-    Joining {
+pub(crate) fn join_params(group: &'static str, member: &str) -> JoinParams {
+    JoinParams {
         group,
         member: member.to_owned(),
         instance: None,
@@ -63,7 +63,7 @@ pub(crate) fn joining(group: &'static str, member: &str) -> Joining {
     }
 }
 
-impl Joining {
+impl JoinParams {
     fn request(&self, version: i16) -> JoinGroupRequest {
         let protocols = self.protocols.iter().map(|name| {
             JoinGroupRequestProtocol::default()
@@ -98,15 +98,15 @@ pub(crate) struct Member {
 }
 
 /// Joins an empty group with JoinGroup v5. A dynamic member first obtains its member ID.
-pub(crate) async fn member(target: &Target, shape: &Joining) -> Member {
-    let mut client = connect(target, shape.group).await;
-    let mut shape = shape.clone();
-    if shape.instance.is_none() {
-        let told = shape.call(&mut client, 5).await;
-        assert_eq!(told.error_code, 79);
-        shape.member = told.member_id.to_string();
+pub(crate) async fn join(target: &Target, params: &JoinParams) -> Member {
+    let mut client = connect(target, params.group).await;
+    let mut params = params.clone();
+    if params.instance.is_none() {
+        let id_required = params.call(&mut client, 5).await;
+        assert_eq!(id_required.error_code, 79);
+        params.member = id_required.member_id.to_string();
     }
-    let joined = shape.call(&mut client, 5).await;
+    let joined = params.call(&mut client, 5).await;
     assert_eq!(joined.error_code, 0, "{joined:?}");
     Member {
         client,
@@ -115,7 +115,7 @@ pub(crate) async fn member(target: &Target, shape: &Joining) -> Member {
     }
 }
 
-pub(crate) fn syncing(
+pub(crate) fn sync_request(
     group: &str,
     id: &str,
     generation: i32,
@@ -139,16 +139,16 @@ impl Member {
         group: &str,
         assignments: &[(&str, &'static str)],
     ) -> SyncGroupResponse {
-        let request = syncing(group, &self.id, self.generation, assignments);
+        let request = sync_request(group, &self.id, self.generation, assignments);
         self.client.call(&request, 3).await.unwrap()
     }
 
     async fn heartbeat(&mut self, group: &str) -> i16 {
-        beat(&mut self.client, group, &self.id, self.generation, None).await
+        send_heartbeat(&mut self.client, group, &self.id, self.generation, None).await
     }
 
     /// Sends heartbeats until the response has `code`.
-    async fn beats_until(&mut self, group: &str, code: i16) {
+    async fn heartbeat_until(&mut self, group: &str, code: i16) {
         let mut pace = tokio::time::interval(Duration::from_millis(50));
         let mut last = 0;
         for _ in 0..1200 {
@@ -162,7 +162,7 @@ impl Member {
     }
 }
 
-async fn beat(
+async fn send_heartbeat(
     client: &mut RawClient,
     group: &str,
     id: &str,
@@ -246,29 +246,37 @@ async fn find_coordinator_names_this_broker() {
 }
 
 #[tokio::test]
-async fn g01_a_member_gets_its_id_first() {
+async fn first_join_returns_member_id_required() {
     let target = Target::shared();
     let mut client = connect(&target, "g01").await;
-    let told = joining("g01", "").call(&mut client, 5).await;
-    assert_eq!((told.error_code, told.generation_id), (79, -1));
+    let id_required = join_params("g01", "").call(&mut client, 5).await;
+    assert_eq!(
+        (id_required.error_code, id_required.generation_id),
+        (79, -1)
+    );
     let prefix = format!("{CLIENT_ID}-");
-    assert!(told.member_id.starts_with(&prefix), "{told:?}");
-    let joined = joining("g01", &told.member_id).call(&mut client, 5).await;
+    assert!(
+        id_required.member_id.starts_with(&prefix),
+        "{id_required:?}"
+    );
+    let joined = join_params("g01", &id_required.member_id)
+        .call(&mut client, 5)
+        .await;
     assert_eq!((joined.error_code, joined.generation_id), (0, 1));
-    assert_eq!(joined.member_id, told.member_id);
-    assert_eq!(joined.leader, told.member_id);
+    assert_eq!(joined.member_id, id_required.member_id);
+    assert_eq!(joined.leader, id_required.member_id);
     assert_eq!(joined.protocol_name.as_deref(), Some("range"));
     assert_eq!(joined.members.len(), 1);
-    assert_eq!(joined.members[0].member_id, told.member_id);
+    assert_eq!(joined.members[0].member_id, id_required.member_id);
     assert_eq!(&joined.members[0].metadata[..], SUBSCRIPTION);
 }
 
 #[tokio::test]
-async fn g02_older_versions_join_at_once() {
+async fn join_before_v4_needs_no_member_id() {
     let target = Target::shared();
     for (group, version) in [("g02-0", 0), ("g02-1", 1), ("g02-2", 2), ("g02-3", 3)] {
         let mut client = connect(&target, group).await;
-        let joined = joining(group, "").call(&mut client, version).await;
+        let joined = join_params(group, "").call(&mut client, version).await;
         assert_eq!((joined.error_code, joined.generation_id), (0, 1));
         assert!(!joined.member_id.is_empty());
     }
@@ -279,22 +287,22 @@ async fn every_version_joins_and_syncs() {
     let target = Target::shared();
     let mut client = connect(&target, "versions").await;
     for version in 0..=9 {
-        let shape = Joining {
+        let params = JoinParams {
             instance: (version >= 5).then_some("i"),
-            ..joining("versions", "")
+            ..join_params("versions", "")
         };
-        let mut joined = shape.call(&mut client, version).await;
+        let mut joined = params.call(&mut client, version).await;
         if version == 4 {
             assert_eq!(joined.error_code, 79);
-            let again = joining("versions", &joined.member_id);
+            let again = join_params("versions", &joined.member_id);
             joined = again.call(&mut client, version).await;
         }
         assert_eq!(joined.error_code, 0, "v{version}");
         assert_eq!(joined.protocol_name.as_deref(), Some("range"));
-        let told = (version >= 7).then(|| text("consumer"));
-        assert_eq!(joined.protocol_type, told, "v{version}");
+        let protocol_type = (version >= 7).then(|| text("consumer"));
+        assert_eq!(joined.protocol_type, protocol_type, "v{version}");
         let sync_version = version.min(5);
-        let mut sync = syncing(
+        let mut sync = sync_request(
             "versions",
             &joined.member_id,
             joined.generation_id,
@@ -312,116 +320,125 @@ async fn every_version_joins_and_syncs() {
 }
 
 #[tokio::test]
-async fn g04_an_id_of_a_group_that_is_not_there_is_unknown() {
+async fn member_of_a_missing_group_gets_unknown_member_id() {
     let target = Target::shared();
     let mut client = connect(&target, "g04").await;
     for version in [2, 5, 9] {
-        let refused = joining("g04", "x").call(&mut client, version).await;
-        assert_eq!(refused.error_code, 25);
-        assert_eq!(refused.member_id.as_str(), "x");
-        assert_eq!(refused.generation_id, -1);
+        let rejected = join_params("g04", "x").call(&mut client, version).await;
+        assert_eq!(rejected.error_code, 25);
+        assert_eq!(rejected.member_id.as_str(), "x");
+        assert_eq!(rejected.generation_id, -1);
     }
-    assert_eq!(beat(&mut client, "g04", "x", 1, None).await, 25);
+    assert_eq!(send_heartbeat(&mut client, "g04", "x", 1, None).await, 25);
     assert_eq!(leave_v2(&mut client, "g04", "x").await, 25);
-    let sync = client.call(&syncing("g04", "x", 1, &[]), 3).await.unwrap();
+    let sync = client
+        .call(&sync_request("g04", "x", 1, &[]), 3)
+        .await
+        .unwrap();
     assert_eq!(sync.error_code, 25);
     assert_eq!(delete(&mut client, "g04").await, 69);
 }
 
 #[tokio::test]
-async fn g05_protocols_must_have_one_in_common() {
+async fn join_without_a_common_protocol_is_rejected() {
     let target = Target::shared();
-    drop(member(&target, &joining("g05", "")).await);
+    drop(join(&target, &join_params("g05", "")).await);
     let mut client = connect(&target, "g05").await;
     for protocols in [&["roundrobin"][..], &[][..]] {
-        let shape = Joining {
+        let params = JoinParams {
             protocols,
-            ..joining("g05", "")
+            ..join_params("g05", "")
         };
-        assert_eq!(shape.call(&mut client, 5).await.error_code, 23);
+        assert_eq!(params.call(&mut client, 5).await.error_code, 23);
     }
-    let mut connect_worker = joining("g05", "").request(5);
+    let mut connect_worker = join_params("g05", "").request(5);
     connect_worker.protocol_type = text("connect");
-    let refused = client.call(&connect_worker, 5).await.unwrap();
-    assert_eq!(refused.error_code, 23);
+    let rejected = client.call(&connect_worker, 5).await.unwrap();
+    assert_eq!(rejected.error_code, 23);
 }
 
 #[tokio::test]
 async fn requests_are_checked_in_kafkas_order() {
     let target = Target::shared();
     let mut client = connect(&target, "order").await;
-    let nameless = Joining {
+    let nameless = JoinParams {
         group: "",
         session_ms: 1,
-        ..joining("", "")
+        ..join_params("", "")
     };
     assert_eq!(nameless.call(&mut client, 5).await.error_code, 24);
     for session_ms in [-1, 0, 5_999, 1_800_001] {
-        let shape = Joining {
+        let params = JoinParams {
             session_ms,
-            ..joining("order", "x")
+            ..join_params("order", "x")
         };
-        let refused = shape.call(&mut client, 5).await;
-        assert_eq!(refused.error_code, 26, "{session_ms}");
+        let rejected = params.call(&mut client, 5).await;
+        assert_eq!(rejected.error_code, 26, "{session_ms}");
     }
-    assert_eq!(beat(&mut client, "", "x", 1, None).await, 24);
-    let sync = client.call(&syncing("", "x", 1, &[]), 3).await.unwrap();
+    assert_eq!(send_heartbeat(&mut client, "", "x", 1, None).await, 24);
+    let sync = client
+        .call(&sync_request("", "x", 1, &[]), 3)
+        .await
+        .unwrap();
     assert_eq!(sync.error_code, 24);
     let left = leave_v3(&mut client, "", &[("x", None)]).await;
     assert_eq!(left.error_code, 24);
     drop(connect(&target, "").await);
     assert_eq!(delete(&mut client, "").await, 69);
 
-    let mut first = member(&target, &joining("order", "")).await;
+    let mut first = join(&target, &join_params("order", "")).await;
     let id = first.id.clone();
-    let wrong = syncing("order", &id, first.generation + 1, &[]);
-    let refused = first.client.call(&wrong, 3).await.unwrap();
-    assert_eq!(refused.error_code, 22);
-    let nothing_told = syncing("order", &id, first.generation, &[]);
-    let refused = first.client.call(&nothing_told, 5).await.unwrap();
-    assert_eq!(refused.error_code, 23);
-    let other = syncing("order", &id, first.generation, &[])
+    let wrong = sync_request("order", &id, first.generation + 1, &[]);
+    let rejected = first.client.call(&wrong, 3).await.unwrap();
+    assert_eq!(rejected.error_code, 22);
+    let no_protocol = sync_request("order", &id, first.generation, &[]);
+    let rejected = first.client.call(&no_protocol, 5).await.unwrap();
+    assert_eq!(rejected.error_code, 23);
+    let other = sync_request("order", &id, first.generation, &[])
         .with_protocol_type(Some(text("consumer")))
         .with_protocol_name(Some(text("roundrobin")));
-    let refused = first.client.call(&other, 5).await.unwrap();
-    assert_eq!(refused.error_code, 23);
+    let rejected = first.client.call(&other, 5).await.unwrap();
+    assert_eq!(rejected.error_code, 23);
     let generation = first.generation;
-    let ahead = beat(&mut first.client, "order", &id, generation + 1, None).await;
+    let ahead = send_heartbeat(&mut first.client, "order", &id, generation + 1, None).await;
     assert_eq!(ahead, 22);
-    let stranger = beat(&mut first.client, "order", "x", generation + 1, None).await;
-    assert_eq!(stranger, 25);
+    let unknown_member =
+        send_heartbeat(&mut first.client, "order", "x", generation + 1, None).await;
+    assert_eq!(unknown_member, 25);
 }
 
 /// Joins two members in one generation, with the first as leader. Neither has synced yet.
-async fn two(target: &Target, group: &'static str) -> (Member, Member) {
-    let mut first = member(target, &joining(group, "")).await;
+async fn join_two_members(target: &Target, group: &'static str) -> (Member, Member) {
+    let mut first = join(target, &join_params(group, "")).await;
     first.sync(group, &[]).await;
     let mut client = connect(target, group).await;
-    let told = joining(group, "").call(&mut client, 5).await;
-    let second = joining(group, &told.member_id);
+    let id_required = join_params(group, "").call(&mut client, 5).await;
+    let second = join_params(group, &id_required.member_id);
     client.send(&second.request(5), 5).await.unwrap();
-    first.beats_until(group, 27).await;
-    let joined = joining(group, &first.id).call(&mut first.client, 5).await;
+    first.heartbeat_until(group, 27).await;
+    let joined = join_params(group, &first.id)
+        .call(&mut first.client, 5)
+        .await;
     assert_eq!((joined.error_code, joined.generation_id), (0, 2));
     assert_eq!(joined.leader.as_str(), first.id);
     assert_eq!(joined.members.len(), 2);
-    let (_, follows) = client.receive::<JoinGroupRequest>(5).await.unwrap();
-    assert_eq!((follows.error_code, follows.generation_id), (0, 2));
-    assert_eq!(follows.leader.as_str(), first.id);
-    assert_eq!(follows.members, []);
+    let (_, follower) = client.receive::<JoinGroupRequest>(5).await.unwrap();
+    assert_eq!((follower.error_code, follower.generation_id), (0, 2));
+    assert_eq!(follower.leader.as_str(), first.id);
+    assert_eq!(follower.members, []);
     first.generation = 2;
     let second = Member {
         client,
-        id: follows.member_id.to_string(),
+        id: follower.member_id.to_string(),
         generation: 2,
     };
     (first, second)
 }
 
 #[tokio::test]
-async fn g07_heartbeats_are_fine_while_the_leader_assigns() {
+async fn heartbeat_succeeds_in_completing_rebalance() {
     let target = Target::shared();
-    let (mut first, mut second) = two(&target, "g07").await;
+    let (mut first, mut second) = join_two_members(&target, "g07").await;
     assert_eq!(first.heartbeat("g07").await, 0);
     assert_eq!(second.heartbeat("g07").await, 0);
     let state = describe(&mut first.client, "g07", 0).await;
@@ -431,18 +448,18 @@ async fn g07_heartbeats_are_fine_while_the_leader_assigns() {
 #[tokio::test]
 async fn a_follower_waits_for_the_leaders_assignment() {
     let target = Target::shared();
-    let (mut first, mut second) = two(&target, "waits").await;
-    let request = syncing("waits", &second.id, 2, &[("ignored", "x")]);
+    let (mut first, mut second) = join_two_members(&target, "waits").await;
+    let request = sync_request("waits", &second.id, 2, &[("ignored", "x")]);
     second.client.send(&request, 3).await.unwrap();
     let quiet = Duration::from_millis(300);
     assert!(second.client.is_silent_for(quiet).await);
     let assigned = [(first.id.clone(), "a"), (second.id.clone(), "b")];
     let assigned = assigned.each_ref().map(|(id, bytes)| (id.as_str(), *bytes));
-    let leads = first.sync("waits", &assigned).await;
-    assert_eq!((leads.error_code, &leads.assignment[..]), (0, &b"a"[..]));
-    let (_, follows) = second.client.receive::<SyncGroupRequest>(3).await.unwrap();
+    let leader = first.sync("waits", &assigned).await;
+    assert_eq!((leader.error_code, &leader.assignment[..]), (0, &b"a"[..]));
+    let (_, follower) = second.client.receive::<SyncGroupRequest>(3).await.unwrap();
     assert_eq!(
-        (follows.error_code, &follows.assignment[..]),
+        (follower.error_code, &follower.assignment[..]),
         (0, &b"b"[..])
     );
     // The group is stable, so a second SyncGroup returns the same assignment.
@@ -452,7 +469,7 @@ async fn a_follower_waits_for_the_leaders_assignment() {
     assert_eq!(state, (0, "Stable".to_owned(), 2));
 
     // A follower that rejoins unchanged keeps the generation. Leaving starts a rebalance.
-    let same = joining("waits", &second.id)
+    let same = join_params("waits", &second.id)
         .call(&mut second.client, 5)
         .await;
     assert_eq!((same.error_code, same.generation_id), (0, 2));
@@ -461,26 +478,28 @@ async fn a_follower_waits_for_the_leaders_assignment() {
     assert_eq!(first.heartbeat("waits").await, 27);
     let sync = first.sync("waits", &[]).await;
     assert_eq!(sync.error_code, 27);
-    let alone = joining("waits", &first.id).call(&mut first.client, 5).await;
+    let alone = join_params("waits", &first.id)
+        .call(&mut first.client, 5)
+        .await;
     assert_eq!((alone.error_code, alone.generation_id), (0, 3));
     assert_eq!(alone.members.len(), 1);
     assert_eq!(second.heartbeat("waits").await, 25);
 }
 
 #[tokio::test]
-async fn g08_a_static_member_is_replaced_without_a_rebalance() {
+async fn static_member_is_replaced_without_a_rebalance() {
     let target = Target::shared();
     for (group, version) in [("g08-5", 5), ("g08-9", 9)] {
-        let shape = Joining {
+        let params = JoinParams {
             instance: Some("i1"),
-            ..joining(group, "")
+            ..join_params(group, "")
         };
-        let mut old = member(&target, &shape).await;
+        let mut old = join(&target, &params).await;
         assert!(old.id.starts_with("i1-"), "{}", old.id);
         let id = old.id.clone();
         assert_eq!(old.sync(group, &[(&id, "a")]).await.error_code, 0);
         let mut client = connect(&target, group).await;
-        let joined = shape.call(&mut client, version).await;
+        let joined = params.call(&mut client, version).await;
         assert_eq!((joined.error_code, joined.generation_id), (0, 1));
         assert_ne!(joined.member_id.as_str(), id);
         if version >= 9 {
@@ -491,17 +510,20 @@ async fn g08_a_static_member_is_replaced_without_a_rebalance() {
             assert_eq!(joined.leader.as_str(), id, "so that it does not assign");
             assert_eq!(joined.members, []);
         }
-        let fenced = beat(&mut old.client, group, &id, 1, Some("i1")).await;
+        let fenced = send_heartbeat(&mut old.client, group, &id, 1, Some("i1")).await;
         assert_eq!(fenced, 82);
-        assert_eq!(beat(&mut old.client, group, &id, 1, None).await, 25);
-        let rejoins = Joining {
+        assert_eq!(
+            send_heartbeat(&mut old.client, group, &id, 1, None).await,
+            25
+        );
+        let rejoins = JoinParams {
             member: id.clone(),
-            ..shape.clone()
+            ..params.clone()
         };
-        let refused = rejoins.call(&mut old.client, version).await;
-        assert_eq!(refused.error_code, 82);
+        let rejected = rejoins.call(&mut old.client, version).await;
+        assert_eq!(rejected.error_code, 82);
         let synced = client
-            .call(&syncing(group, &joined.member_id, 1, &[]), 3)
+            .call(&sync_request(group, &joined.member_id, 1, &[]), 3)
             .await;
         assert_eq!(&synced.unwrap().assignment[..], b"a");
         let left = leave_v3(&mut client, group, &[(&id, Some("i1")), ("", Some("i1"))]).await;
@@ -511,9 +533,9 @@ async fn g08_a_static_member_is_replaced_without_a_rebalance() {
 }
 
 #[tokio::test]
-async fn members_leave_together_each_with_its_outcome() {
+async fn batched_leave_returns_a_code_per_member() {
     let target = Target::shared();
-    let (mut first, second) = two(&target, "leave").await;
+    let (mut first, second) = join_two_members(&target, "leave").await;
     let members = [
         (second.id.as_str(), None),
         ("x", None),
@@ -539,9 +561,9 @@ async fn members_leave_together_each_with_its_outcome() {
 }
 
 #[tokio::test]
-async fn g11_a_group_with_members_is_not_deleted() {
+async fn non_empty_group_is_not_deleted() {
     let target = Target::shared();
-    let mut only = member(&target, &joining("g11", "")).await;
+    let mut only = join(&target, &join_params("g11", "")).await;
     assert_eq!(delete(&mut only.client, "g11").await, 68);
     assert_eq!(leave_v2(&mut only.client, "g11", &only.id).await, 0);
     let state = describe(&mut only.client, "g11", 0).await;
@@ -551,44 +573,44 @@ async fn g11_a_group_with_members_is_not_deleted() {
 }
 
 #[tokio::test]
-async fn g13_a_member_that_never_syncs_is_removed() {
+async fn member_that_never_syncs_is_removed() {
     let target = Target::shared();
-    let shape = |id: &str| Joining {
+    let params = |id: &str| JoinParams {
         // Each step below must finish within this timeout.
         rebalance_ms: 10_000,
-        ..joining("g13", id)
+        ..join_params("g13", id)
     };
-    let mut first = member(&target, &shape("")).await;
+    let mut first = join(&target, &params("")).await;
     first.sync("g13", &[]).await;
     let mut client = connect(&target, "g13").await;
-    let told = shape("").call(&mut client, 5).await;
+    let id_required = params("").call(&mut client, 5).await;
     client
-        .send(&shape(&told.member_id).request(5), 5)
+        .send(&params(&id_required.member_id).request(5), 5)
         .await
         .unwrap();
-    first.beats_until("g13", 27).await;
-    let joined = shape(&first.id).call(&mut first.client, 5).await;
+    first.heartbeat_until("g13", 27).await;
+    let joined = params(&first.id).call(&mut first.client, 5).await;
     assert_eq!((joined.error_code, joined.members.len()), (0, 2));
     first.generation = 2;
     let (_, lazy) = client.receive::<JoinGroupRequest>(5).await.unwrap();
     assert_eq!(lazy.error_code, 0);
     let synced = first.sync("g13", &[]).await;
     assert_eq!(synced.error_code, 0);
-    first.beats_until("g13", 27).await;
-    let removed = beat(&mut client, "g13", &lazy.member_id, 2, None).await;
+    first.heartbeat_until("g13", 27).await;
+    let removed = send_heartbeat(&mut client, "g13", &lazy.member_id, 2, None).await;
     assert_eq!(removed, 25);
-    let alone = shape(&first.id).call(&mut first.client, 5).await;
+    let alone = params(&first.id).call(&mut first.client, 5).await;
     assert_eq!((alone.generation_id, alone.members.len()), (3, 1));
 }
 
 #[tokio::test]
-async fn a_silent_member_is_removed_when_its_session_ends() {
+async fn member_is_removed_after_its_session_timeout() {
     let target = Target::shared();
-    let shape = Joining {
+    let params = JoinParams {
         session_ms: 6_000,
-        ..joining("silent", "")
+        ..join_params("silent", "")
     };
-    let mut silent = member(&target, &shape).await;
+    let mut silent = join(&target, &params).await;
     silent.sync("silent", &[]).await;
     let mut pace = tokio::time::interval(Duration::from_millis(100));
     for _ in 0..1200 {
@@ -613,11 +635,11 @@ async fn groups_are_described() {
         let code = if version >= 6 { 69 } else { 0 };
         assert_eq!(missing, (code, "Dead".to_owned(), 0), "v{version}");
     }
-    let shape = Joining {
+    let params = JoinParams {
         instance: Some("i"),
-        ..joining("described", "")
+        ..join_params("described", "")
     };
-    let mut only = member(&target, &shape).await;
+    let mut only = join(&target, &params).await;
     let id = only.id.clone();
     only.sync("described", &[(&id, "a")]).await;
     for version in 0..=6 {
@@ -664,7 +686,7 @@ async fn list(
 #[tokio::test]
 async fn groups_are_listed_by_state_and_type() {
     let target = Target::shared();
-    let mut only = member(&target, &joining("listed", "")).await;
+    let mut only = join(&target, &join_params("listed", "")).await;
     only.sync("listed", &[]).await;
     for version in 0..=5 {
         let mut filters = vec![(vec![], vec![], true)];
@@ -701,31 +723,31 @@ async fn groups_are_listed_by_state_and_type() {
 }
 
 #[tokio::test]
-async fn a_full_group_refuses_more() {
+async fn full_group_rejects_new_members() {
     let target = Target::start(&[("group.max.size", "1")]);
-    let mut only = member(&target, &joining("full", "")).await;
+    let mut only = join(&target, &join_params("full", "")).await;
     only.sync("full", &[]).await;
     let mut client = connect(&target, "full").await;
     for version in [2, 5] {
-        let refused = joining("full", "").call(&mut client, version).await;
-        assert_eq!(refused.error_code, 81);
-        assert_eq!(refused.member_id.as_str(), "");
+        let rejected = join_params("full", "").call(&mut client, version).await;
+        assert_eq!(rejected.error_code, 81);
+        assert_eq!(rejected.member_id.as_str(), "");
     }
 }
 
 /// Fencepost only: Kafka's shutdown is not under test.
 #[tokio::test]
-async fn a_broker_that_stops_sends_waiting_members_away() {
+async fn shutdown_fails_pending_joins_with_not_coordinator() {
     if skipped_on_kafka() {
         return;
     }
     let target = Target::start(&[("group.initial.rebalance.delay.ms", "600000")]);
     let mut client = connect(&target, "stopping").await;
-    let shape = Joining {
+    let params = JoinParams {
         rebalance_ms: 600_000,
-        ..joining("stopping", "")
+        ..join_params("stopping", "")
     };
-    client.send(&shape.request(2), 2).await.unwrap();
+    client.send(&params.request(2), 2).await.unwrap();
     let mut other = target.connect().await;
     let mut pace = tokio::time::interval(Duration::from_millis(20));
     while describe(&mut other, "stopping", 0).await.2 == 0 {
@@ -733,12 +755,12 @@ async fn a_broker_that_stops_sends_waiting_members_away() {
     }
     let status = target.gateway(|gateway, _| gateway.stop().unwrap());
     assert_eq!(status.code(), Some(0));
-    let (_, sent_away) = client.receive::<JoinGroupRequest>(2).await.unwrap();
-    assert_eq!(sent_away.error_code, 16);
+    let (_, response) = client.receive::<JoinGroupRequest>(2).await.unwrap();
+    assert_eq!(response.error_code, 16);
 }
 
 /// Sets `group.version` to 0.
-async fn without_consumer_protocol(client: &mut RawClient) {
+async fn disable_consumer_protocol(client: &mut RawClient) {
     let update = FeatureUpdateKey::default()
         .with_feature(text("group.version"))
         .with_max_version_level(0)
@@ -747,8 +769,8 @@ async fn without_consumer_protocol(client: &mut RawClient) {
     let request = UpdateFeaturesRequest::default()
         .with_timeout_ms(30_000)
         .with_feature_updates(vec![update]);
-    let answer = client.call(&request, 1).await.unwrap();
-    assert_eq!(answer.error_code, 0, "{answer:?}");
+    let response = client.call(&request, 1).await.unwrap();
+    assert_eq!(response.error_code, 0, "{response:?}");
     // Wait until the change has passed through Kafka's metadata log. An earlier heartbeat would
     // create a group.
     let request = ApiVersionsRequest::default()
@@ -757,8 +779,8 @@ async fn without_consumer_protocol(client: &mut RawClient) {
     let mut pace = tokio::time::interval(Duration::from_millis(100));
     for _ in 0..600 {
         pace.tick().await;
-        let answer = client.call(&request, 4).await.unwrap();
-        let mut levels = answer.finalized_features.iter();
+        let response = client.call(&request, 4).await.unwrap();
+        let mut levels = response.finalized_features.iter();
         let is_higher = levels.any(|feature| {
             feature.name.as_str() == "group.version" && feature.max_version_level > 0
         });
@@ -769,7 +791,7 @@ async fn without_consumer_protocol(client: &mut RawClient) {
     panic!("group.version does not come to 0");
 }
 
-fn newer_heartbeat(version: i16) -> ConsumerGroupHeartbeatRequest {
+fn consumer_heartbeat(version: i16) -> ConsumerGroupHeartbeatRequest {
     let member = if version >= 1 {
         "m9rRpIpQSvSyYBzNcdPeAA"
     } else {
@@ -785,30 +807,30 @@ fn newer_heartbeat(version: i16) -> ConsumerGroupHeartbeatRequest {
 }
 
 #[tokio::test]
-async fn the_consumer_protocol_is_refused_without_its_feature() {
+async fn consumer_protocol_is_rejected_at_group_version_0() {
     let target = Target::start(&[]);
     let mut client = connect(&target, "newer").await;
-    without_consumer_protocol(&mut client).await;
+    disable_consumer_protocol(&mut client).await;
     for version in 0..=1 {
-        let answer = client.call(&newer_heartbeat(version), version).await;
-        let answer = answer.unwrap();
-        assert_eq!(answer.error_code, 35, "v{version}");
-        assert_eq!(answer.error_message, None);
-        assert_eq!((answer.member_id, answer.member_epoch), (None, 0));
-        assert_eq!(answer.heartbeat_interval_ms, 0);
-        assert!(answer.assignment.is_none());
+        let response = client.call(&consumer_heartbeat(version), version).await;
+        let response = response.unwrap();
+        assert_eq!(response.error_code, 35, "v{version}");
+        assert_eq!(response.error_message, None);
+        assert_eq!((response.member_id, response.member_epoch), (None, 0));
+        assert_eq!(response.heartbeat_interval_ms, 0);
+        assert!(response.assignment.is_none());
 
         let groups = ["newer", "other", "newer"];
         let request = ConsumerGroupDescribeRequest::default()
             .with_group_ids(groups.map(group_id).to_vec())
             .with_include_authorized_operations(true);
-        let answer = client.call(&request, version).await.unwrap();
-        let described = answer.groups.iter();
+        let response = client.call(&request, version).await.unwrap();
+        let described = response.groups.iter();
         let described: Vec<_> = described
             .map(|group| (group.group_id.as_str(), group.error_code))
             .collect();
         assert_eq!(described, groups.map(|group| (group, 35)), "v{version}");
-        for group in &answer.groups {
+        for group in &response.groups {
             assert_eq!(group.error_message, None);
             assert_eq!(group.authorized_operations, i32::MIN);
             assert_eq!((group.group_state.as_str(), group.members.len()), ("", 0));

@@ -74,7 +74,7 @@ async fn new_partitions_are_served() {
 }
 
 #[tokio::test]
-async fn a_topic_does_not_shrink() {
+async fn partition_count_must_increase() {
     let target = Target::shared();
     let mut client = target.with_topic("shrink", 3).await;
     for total in [3, 2, 1, 0, -1] {
@@ -108,9 +108,9 @@ async fn a_dry_run_and_assignments_are_checked() {
         (&[&[here], &[here, here]], 39),
     ];
     for (assigned, code) in cases {
-        let asked = vec![topic("assigned", 3, Some(assigned))];
+        let topics = vec![topic("assigned", 3, Some(assigned))];
         assert_eq!(
-            grow(&mut client, 3, asked, true).await,
+            grow(&mut client, 3, topics, true).await,
             [code],
             "{assigned:?}"
         );
@@ -120,8 +120,8 @@ async fn a_dry_run_and_assignments_are_checked() {
         [37]
     );
     assert_eq!(count(&mut client, "assigned").await, 1);
-    let asked = vec![topic("assigned", 3, Some(&[&[here], &[here]]))];
-    assert_eq!(grow(&mut client, 3, asked, false).await, [0]);
+    let topics = vec![topic("assigned", 3, Some(&[&[here], &[here]]))];
+    assert_eq!(grow(&mut client, 3, topics, false).await, [0]);
     ops::await_topic(&mut client, "assigned", 3).await.unwrap();
 }
 
@@ -133,8 +133,8 @@ async fn new_partitions_survive_a_kill() {
     assert_eq!(codes, [0]);
     ops::await_topic(&mut client, "grow-kill", 3).await.unwrap();
     for partition in 0..3 {
-        let answer = ops::produce(&mut client, "grow-kill", partition, plain(2)).await;
-        assert_eq!(answer.unwrap().error_code, 0);
+        let response = ops::produce(&mut client, "grow-kill", partition, plain(2)).await;
+        assert_eq!(response.unwrap().error_code, 0);
     }
     target.kill_and_restart();
     let mut client = target.connect().await;

@@ -12,7 +12,8 @@ use kafka_protocol::messages::{ApiVersionsRequest, ProduceRequest};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::kit::{
-    P, Target, answers, end_of, plain, produce, produce_request, serves, skipped_on_kafka,
+    P, Target, end_offset, is_serving, partition_responses, plain, produce, produce_request,
+    skipped_on_kafka,
 };
 use crate::malformed::header;
 
@@ -21,12 +22,12 @@ const MIB: u64 = 1 << 20;
 const FRAME_MAX: i32 = 104_857_600;
 
 /// Peak resident memory, in bytes.
-fn peak(target: &Target) -> u64 {
+fn peak_rss(target: &Target) -> u64 {
     target.process(|process| process.rss_peak_bytes().unwrap())
 }
 
 /// Size prefix and header of the largest allowed Produce, without its body.
-fn claim() -> Vec<u8> {
+fn largest_frame_prefix() -> Vec<u8> {
     let mut bytes = FRAME_MAX.to_be_bytes().to_vec();
     bytes.put_slice(&header(0, 9, 1, true));
     bytes
@@ -64,7 +65,7 @@ async fn ten_thousand_idle_connections_cost_16_kib_each() {
         // Some connections have completed a request, and some are in the middle of one.
         match number % 10 {
             0 => drop(ops::api_versions(&mut client).await.unwrap()),
-            1 => client.send_bytes(&claim()).await.unwrap(),
+            1 => client.send_bytes(&largest_frame_prefix()).await.unwrap(),
             _ => {}
         }
         idle.push(client);
@@ -88,7 +89,7 @@ async fn ten_thousand_idle_connections_cost_16_kib_each() {
 }
 
 #[tokio::test]
-async fn a_thousand_pipelined_requests_are_answered_in_order() {
+async fn a_thousand_pipelined_requests_get_responses_in_order() {
     let target = Target::shared();
     let client = target.with_topic("thousand", 1).await;
     let (mut writer, mut reader) = client.into_split();
@@ -109,18 +110,18 @@ async fn a_thousand_pipelined_requests_are_answered_in_order() {
     }
     for number in 0..500 {
         let (id, response) = reader.receive::<ProduceRequest>(9).await.unwrap();
-        let answer = &answers(&response)[0];
+        let partition = &partition_responses(&response)[0];
         let base = i64::from(number);
-        assert_eq!((answer.error_code, answer.base_offset), (0, base));
+        assert_eq!((partition.error_code, partition.base_offset), (0, base));
         let (next, _) = reader.receive::<ApiVersionsRequest>(0).await.unwrap();
         assert_eq!(next, id + 1);
     }
     drop(writing.await.unwrap());
-    assert_eq!(end_of(&mut other, "thousand").await, 500);
+    assert_eq!(end_offset(&mut other, "thousand").await, 500);
 }
 
 /// A Produce of exactly the maximum size, whose single batch exceeds `max.message.bytes`.
-fn largest(topic: &str) -> Bytes {
+fn largest_frame(topic: &str) -> Bytes {
     let frame = |len: usize| {
         let mut spec = P(-1, -1, -1, 0).spec();
         spec.records = vec![Record::value(vec![b'x'; len])];
@@ -135,26 +136,26 @@ fn largest(topic: &str) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_of_100_mib_is_answered_and_the_others_are_served_beside_it() {
+async fn requests_of_100_mib_do_not_block_other_clients() {
     // Kafka allocates all three requests at once, which its small test heap cannot hold.
     if skipped_on_kafka() {
         return;
     }
-    let target = Target::alone();
+    let target = Target::exclusive();
     let mut bystander = target.with_topic("largest", 1).await;
-    let frame = largest("largest");
-    let before = peak(&target);
+    let frame = largest_frame("largest");
+    let before = peak_rss(&target);
     let mut clients = Vec::new();
     for _ in 0..3 {
         let client = target.connect().await;
-        let mut client = client.with_patience(Duration::from_mins(2));
+        let mut client = client.with_timeout(Duration::from_mins(2));
         let frame = frame.clone();
         clients.push(tokio::spawn(async move {
             let (half, rest) = frame.split_at(frame.len() / 2);
             client.send_bytes(half).await.unwrap();
             client.send_bytes(rest).await.unwrap();
             let (_, response) = client.receive::<ProduceRequest>(9).await.unwrap();
-            answers(&response)[0].error_code
+            partition_responses(&response)[0].error_code
         }));
     }
     let mut offset = 0;
@@ -170,24 +171,24 @@ async fn a_request_of_100_mib_is_answered_and_the_others_are_served_beside_it() 
     }
     assert!(offset > 0, "nobody was served beside it");
     // The 48 MiB budget, plus the amount by which one request exceeds half of that budget.
-    let grown = (peak(&target) - before) / MIB;
+    let grown = (peak_rss(&target) - before) / MIB;
     assert!(grown < 48 + 76 + 36, "{grown} MiB more");
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_byte_by_byte_cost_what_has_come_and_delay_nobody() {
+async fn slow_senders_use_little_memory_and_block_no_client() {
     // Kafka allocates the declared size up front.
     if skipped_on_kafka() {
         return;
     }
-    let target = Target::alone();
+    let target = Target::exclusive();
     let mut bystander = target.with_topic("trickle", 1).await;
-    let before = peak(&target);
+    let before = peak_rss(&target);
     let mut slow = Vec::new();
     for _ in 0..100 {
         let mut client = target.connect().await;
-        client.send_bytes(&claim()).await.unwrap();
+        client.send_bytes(&largest_frame_prefix()).await.unwrap();
         slow.push(client);
     }
     // Each slow client has declared the largest size, and sends one byte at a time.
@@ -196,25 +197,25 @@ async fn requests_byte_by_byte_cost_what_has_come_and_delay_nobody() {
             // The broker may close the connection.
             client.send_bytes(&[0]).await.ok();
         }
-        let sent = produce(&mut bystander, "trickle", large()).await;
+        let sent = produce(&mut bystander, "trickle", large_batch()).await;
         assert_eq!(sent, (0, offset));
     }
-    let grown = (peak(&target) - before) / MIB;
+    let grown = (peak_rss(&target) - before) / MIB;
     assert!(grown < 64, "{grown} MiB more");
     drop(slow);
-    assert!(serves(&target).await);
-    target.log_is_clean(&[]);
+    assert!(is_serving(&target).await);
+    target.assert_log_clean(&[]);
 }
 
 /// One record of 512 KiB.
-fn large() -> Bytes {
+fn large_batch() -> Bytes {
     let mut spec = P(-1, -1, -1, 0).spec();
     spec.records = vec![Record::value(vec![b'x'; 512 << 10])];
     spec.build()
 }
 
 /// The first half of a 1 MiB Produce.
-fn half() -> Bytes {
+fn half_frame() -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i32(1 << 20);
     bytes.put_slice(&header(0, 9, 1, true));
@@ -225,18 +226,18 @@ fn half() -> Bytes {
 /// Partial requests exceed the memory budget. Once other clients wait for memory, the broker closes
 /// the stalled connections and serves those clients.
 #[tokio::test(flavor = "multi_thread")]
-async fn halves_of_requests_are_given_up_for_those_who_send_whole_ones() {
+async fn stalled_partial_requests_are_evicted_under_memory_pressure() {
     if skipped_on_kafka() {
         return;
     }
     let target = Target::start(&[("queued.max.request.bytes", "8388608")]);
     let bystander = target.with_topic("halves", 1).await;
-    let mut bystander = bystander.with_patience(Duration::from_mins(2));
+    let mut bystander = bystander.with_timeout(Duration::from_mins(2));
     let mut slow = Vec::new();
     for _ in 0..20 {
         let mut client = target.connect().await;
         // The broker does not read this while the budget is exhausted.
-        let mut sent = half();
+        let mut sent = half_frame();
         slow.push(tokio::spawn(async move {
             client.send_bytes(&sent.split_to(1 << 18)).await.ok();
             client.send_bytes(&sent).await.ok();
@@ -244,20 +245,20 @@ async fn halves_of_requests_are_given_up_for_those_who_send_whole_ones() {
         }));
     }
     let mut pace = tokio::time::interval(Duration::from_millis(50));
-    let given_up = || {
+    let evicted = || {
         let log = target.gateway(|gateway, _| gateway.log().unwrap());
         log.contains("request is arriving too slowly and others need the memory")
     };
     // The first requests may complete before the budget is exhausted.
     for offset in 0..2400 {
         pace.tick().await;
-        let sent = produce(&mut bystander, "halves", large()).await;
+        let sent = produce(&mut bystander, "halves", large_batch()).await;
         assert_eq!(sent, (0, offset));
-        if offset >= 2 && given_up() {
+        if offset >= 2 && evicted() {
             break;
         }
     }
-    assert!(given_up());
+    assert!(evicted());
     drop(slow);
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }

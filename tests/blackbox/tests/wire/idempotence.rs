@@ -8,7 +8,9 @@ use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use uuid::Uuid;
 
-use crate::kit::{P, Target, answers, codes, end_of, now_ms, plain, produce, produce_request};
+use crate::kit::{
+    P, Target, codes, end_offset, now_ms, partition_responses, plain, produce, produce_request,
+};
 use crate::reading::fetch_batch;
 
 /// Batches for an empty partition, each with its expected error code and base offset, and the final
@@ -21,7 +23,7 @@ struct Vector {
 
 const NONE: i64 = -1;
 
-const WINDOW: &[Vector] = &[
+const DEDUP_VECTORS: &[Vector] = &[
     Vector {
         id: "i01",
         steps: &[(P(7, 0, 0, 3), 0, 0)],
@@ -142,9 +144,9 @@ const WINDOW: &[Vector] = &[
 ];
 
 #[tokio::test]
-async fn the_window_answers_as_kafkas_does() {
+async fn deduplication_window_matches_kafka() {
     let target = Target::shared();
-    for vector in WINDOW {
+    for vector in DEDUP_VECTORS {
         let topic = format!("window-{}", vector.id);
         let mut client = target.with_topic(&topic, 1).await;
         for (number, (producer, code, base)) in vector.steps.iter().enumerate() {
@@ -152,17 +154,17 @@ async fn the_window_answers_as_kafkas_does() {
             assert_eq!(got, (*code, *base), "{} step {number}", vector.id);
         }
         assert_eq!(
-            end_of(&mut client, &topic).await,
+            end_offset(&mut client, &topic).await,
             vector.end,
             "{}",
             vector.id
         );
     }
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 #[tokio::test]
-async fn errors_and_duplicates_carry_what_kafka_puts_into_the_other_fields() {
+async fn error_and_duplicate_response_fields_match_kafka() {
     let target = Target::shared();
     let mut client = target.with_topic("fields", 1).await;
     let spec = P(7, 0, 0, 3).spec();
@@ -192,7 +194,7 @@ async fn errors_and_duplicates_carry_what_kafka_puts_into_the_other_fields() {
 }
 
 #[tokio::test]
-async fn producer_state_is_of_one_partition() {
+async fn producer_state_is_per_partition() {
     let target = Target::shared();
     let mut client = target.with_topic("by-partition", 2).await;
     for (partition, code) in [(0, 0), (1, 0), (0, 0)] {
@@ -208,7 +210,7 @@ async fn producer_state_is_of_one_partition() {
 }
 
 #[tokio::test]
-async fn a_new_topic_of_an_old_name_inherits_no_window() {
+async fn recreated_topic_has_no_producer_state() {
     let target = Target::shared();
     let mut client = target.with_topic("reborn", 1).await;
     assert_eq!(
@@ -227,7 +229,7 @@ async fn a_new_topic_of_an_old_name_inherits_no_window() {
     ops::create_topic(&mut client, "reborn", 1, &[])
         .await
         .unwrap();
-    assert_eq!(end_of(&mut client, "reborn").await, 0);
+    assert_eq!(end_offset(&mut client, "reborn").await, 0);
     // The producer is unknown here, so a lower epoch and a nonzero sequence are accepted.
     assert_eq!(
         produce(&mut client, "reborn", P(7, 0, 40, 1).batch()).await,
@@ -244,7 +246,7 @@ pub(crate) fn patched(batch: &Bytes, at: usize, with: &[u8]) -> Bytes {
 }
 
 #[tokio::test]
-async fn i19_to_i23_batches_that_no_producer_sends() {
+async fn invalid_batches_are_rejected() {
     let target = Target::shared();
     let mut client = target.with_topic("refused", 1).await;
     let good = P(7, 0, 0, 2).batch();
@@ -273,7 +275,7 @@ async fn i19_to_i23_batches_that_no_producer_sends() {
         let response = client.call(&request, version).await.unwrap();
         assert_eq!(codes(&response), [code], "{what}");
     }
-    assert_eq!(end_of(&mut client, "refused").await, 0);
+    assert_eq!(end_offset(&mut client, "refused").await, 0);
 }
 
 /// A batch whose records have their own timestamps, as deltas to the base.
@@ -302,25 +304,29 @@ fn with_timestamps(base: i64, deltas: &[i64]) -> Bytes {
 }
 
 #[tokio::test]
-async fn i25_one_timestamp_in_the_future_refuses_the_batch() {
+async fn one_future_timestamp_rejects_the_batch() {
     let target = Target::shared();
     let mut client = target.with_topic("future", 1).await;
     let batch = with_timestamps(now_ms(), &[0, 2 * 3_600_000, 0]);
     let request = produce_request("future", &[(0, Some(batch))]);
     let response = client.call(&request, 9).await.unwrap();
-    let answer = &answers(&response)[0];
-    assert_eq!(answer.error_code, 32);
-    let named: Vec<i32> = answer.record_errors.iter().map(|e| e.batch_index).collect();
-    assert_eq!(named, [1]);
-    assert!(answer.error_message.is_some());
-    assert_eq!(end_of(&mut client, "future").await, 0);
+    let partition = &partition_responses(&response)[0];
+    assert_eq!(partition.error_code, 32);
+    let indexes: Vec<i32> = partition
+        .record_errors
+        .iter()
+        .map(|e| e.batch_index)
+        .collect();
+    assert_eq!(indexes, [1]);
+    assert!(partition.error_message.is_some());
+    assert_eq!(end_offset(&mut client, "future").await, 0);
     // Old timestamps, and those less than an hour ahead, are accepted.
     let batch = with_timestamps(now_ms(), &[-9_000_000_000, 1_800_000, 0]);
     assert_eq!(produce(&mut client, "future", batch).await, (0, 0));
 }
 
 #[tokio::test]
-async fn i26_the_log_stamps_where_the_topic_says_so() {
+async fn log_append_time_overwrites_the_batch_timestamp() {
     let target = Target::shared();
     let configs = [("message.timestamp.type", "LogAppendTime")];
     let mut client = target.with_configs("append-time", 1, &configs).await;
@@ -354,7 +360,7 @@ async fn i26_the_log_stamps_where_the_topic_says_so() {
 }
 
 #[tokio::test]
-async fn i28_a_compacted_topic_needs_keys() {
+async fn compacted_topic_rejects_records_without_keys() {
     let target = Target::shared();
     let mut client = target.connect().await;
     let configs = [("cleanup.policy", "compact")];
@@ -364,14 +370,17 @@ async fn i28_a_compacted_topic_needs_keys() {
     let batch = plain(2);
     let request = produce_request("compact", &[(0, Some(batch))]);
     let response = client.call(&request, 9).await.unwrap();
-    let answer = &answers(&response)[0];
-    assert_eq!(answer.error_code, 87);
-    let named = answer.record_errors.iter().map(|error| error.batch_index);
-    assert_eq!(named.collect::<Vec<_>>(), [0, 1]);
+    let partition = &partition_responses(&response)[0];
+    assert_eq!(partition.error_code, 87);
+    let indexes = partition
+        .record_errors
+        .iter()
+        .map(|error| error.batch_index);
+    assert_eq!(indexes.collect::<Vec<_>>(), [0, 1]);
 }
 
 #[tokio::test]
-async fn i29_acks_two_is_refused() {
+async fn invalid_acks_are_rejected() {
     let target = Target::shared();
     let mut client = target.with_topic("acks", 1).await;
     for (acks, code) in [(2, 21), (-2, 21), (i16::MAX, 21), (1, 0), (-1, 0)] {
@@ -379,7 +388,7 @@ async fn i29_acks_two_is_refused() {
         let response = client.call(&request, 9).await.unwrap();
         assert_eq!(codes(&response), [code], "acks {acks}");
     }
-    assert_eq!(end_of(&mut client, "acks").await, 2);
+    assert_eq!(end_offset(&mut client, "acks").await, 2);
 }
 
 /// A Produce request by topic id, for v13.
@@ -403,7 +412,7 @@ pub(crate) async fn topic_id(client: &mut RawClient, topic: &str) -> Uuid {
 }
 
 #[tokio::test]
-async fn i40_topics_by_id() {
+async fn produce_v13_addresses_topics_by_id() {
     let target = Target::shared();
     let mut client = target.with_topic("by-id", 1).await;
     let unknown = produce_by_id(Uuid::from_u128(0x1234), plain(1));
@@ -417,7 +426,7 @@ async fn i40_topics_by_id() {
 }
 
 #[tokio::test]
-async fn i41_partitions_fail_one_by_one() {
+async fn partitions_of_a_produce_fail_independently() {
     let target = Target::shared();
     let mut client = target.with_topic("partial", 3).await;
     let mut corrupt = BytesMut::from(&plain(1)[..]);
@@ -430,9 +439,9 @@ async fn i41_partitions_fail_one_by_one() {
     let request = produce_request("partial", &data);
     let response = client.call(&request, 9).await.unwrap();
     // Kafka returns partitions in hash map order.
-    let mut got: Vec<(i32, i16)> = answers(&response)
+    let mut got: Vec<(i32, i16)> = partition_responses(&response)
         .iter()
-        .map(|answer| (answer.index, answer.error_code))
+        .map(|partition| (partition.index, partition.error_code))
         .collect();
     got.sort_unstable();
     assert_eq!(got, [(0, 2), (1, 0), (9, 3)]);
@@ -443,7 +452,7 @@ async fn i41_partitions_fail_one_by_one() {
 }
 
 #[tokio::test]
-async fn a_batch_is_as_large_as_the_topic_allows() {
+async fn max_message_bytes_is_an_exact_limit() {
     let target = Target::shared();
     let configs = [("max.message.bytes", "1000")];
     let mut client = target.with_configs("small", 1, &configs).await;

@@ -12,13 +12,13 @@ use blackbox::raw::{RawClient, ops};
 use kafka_protocol::messages::ProduceRequest;
 
 use crate::kit::{
-    P, Target, answers, codes, differs, end_of, on_kafka, produce, produce_request,
+    P, Target, codes, differs, end_offset, on_kafka, partition_responses, produce, produce_request,
     skipped_on_kafka,
 };
-use crate::reading::{fetch_batch, leader_epoch, with_epoch};
+use crate::reading::{codes_for_leader_epoch, fetch_batch, leader_epoch};
 
 #[tokio::test]
-async fn i34_batches_whose_answers_were_lost_are_stored_once() {
+async fn retry_after_a_lost_response_is_stored_once() {
     let target = Target::start(&[]);
     let mut client = target.with_topic("lost-answers", 1).await;
     let rounds = if on_kafka() { 1 } else { 8 };
@@ -32,7 +32,7 @@ async fn i34_batches_whose_answers_were_lost_are_stored_once() {
         // Read one to five responses, depending on the round, then kill the broker.
         for _ in 0..=round % 5 {
             let (_, response) = client.receive::<ProduceRequest>(9).await.unwrap();
-            assert_eq!(answers(&response)[0].error_code, 0);
+            assert_eq!(partition_responses(&response)[0].error_code, 0);
         }
         target.kill_and_restart();
         client = target.connect().await;
@@ -40,7 +40,7 @@ async fn i34_batches_whose_answers_were_lost_are_stored_once() {
             .await
             .unwrap();
         // Resend the missing batches in order, as a producer would, then retry the earlier ones.
-        let missing = usize::try_from(end_of(&mut client, "lost-answers").await).unwrap();
+        let missing = usize::try_from(end_offset(&mut client, "lost-answers").await).unwrap();
         let missing = missing - usize::try_from(first).unwrap();
         assert!(
             missing > usize::try_from(round % 5).unwrap(),
@@ -57,15 +57,15 @@ async fn i34_batches_whose_answers_were_lost_are_stored_once() {
             assert!(allowed.contains(&(code, base)), "round {round}: {code}");
         }
         assert_eq!(
-            end_of(&mut client, "lost-answers").await,
+            end_offset(&mut client, "lost-answers").await,
             i64::from(first) + 5
         );
     }
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 #[tokio::test]
-async fn the_window_is_the_same_after_a_kill() {
+async fn deduplication_window_survives_a_kill() {
     let target = Target::start(&[]);
     let mut client = target.with_topic("same-window", 1).await;
     for sequence in 0..7 {
@@ -102,7 +102,7 @@ async fn the_window_is_the_same_after_a_kill() {
 
 /// Batches of many partitions are interleaved in the journal. Recovery reads them in one pass.
 #[tokio::test]
-async fn the_windows_of_many_partitions_are_the_same_after_a_kill() {
+async fn deduplication_windows_of_many_partitions_survive_a_kill() {
     const PARTITIONS: i32 = 32;
     let target = Target::start(&[("journal.segment.bytes", "1048576")]);
     let mut client = target.with_topic("windows", PARTITIONS).await;
@@ -137,8 +137,8 @@ async fn the_windows_of_many_partitions_are_the_same_after_a_kill() {
     for (sequence, code) in [(37, 0), (41, 45), (40, 0)] {
         let data: Vec<_> = (0..PARTITIONS).map(|p| batch(p, sequence)).collect();
         let request = produce_request("windows", &data);
-        let told = answers(&client.call(&request, 9).await.unwrap());
-        for one in told {
+        let results = partition_responses(&client.call(&request, 9).await.unwrap());
+        for one in results {
             let base = if code == 0 { i64::from(sequence) } else { -1 };
             assert_eq!(
                 (one.error_code, one.base_offset),
@@ -148,7 +148,7 @@ async fn the_windows_of_many_partitions_are_the_same_after_a_kill() {
             );
         }
     }
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 #[tokio::test]
@@ -163,11 +163,11 @@ async fn an_older_leader_epoch_is_fenced_after_a_restart() {
     assert!(after >= before);
     let code = if after > before { 74 } else { 0 };
     assert_eq!(
-        with_epoch(&mut client, "restarted", before).await,
+        codes_for_leader_epoch(&mut client, "restarted", before).await,
         (code, code)
     );
     assert_eq!(
-        with_epoch(&mut client, "restarted", after + 1).await,
+        codes_for_leader_epoch(&mut client, "restarted", after + 1).await,
         (75, 75)
     );
 }
@@ -181,7 +181,7 @@ async fn ids(client: &mut RawClient, count: usize) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn producer_ids_are_never_used_again() {
+async fn producer_ids_are_never_reused() {
     let target = Target::start(&[]);
     let mut seen = BTreeSet::new();
     // Counts below, at and above the size of a producer ID block.
@@ -199,7 +199,7 @@ async fn producer_ids_are_never_used_again() {
 }
 
 #[tokio::test]
-async fn deleted_topics_stay_deleted_and_created_ones_created() {
+async fn topic_creation_and_deletion_survive_a_crash() {
     let target = Target::start(&[("auto.create.topics.enable", "false")]);
     let mut client = target.with_topic("kept", 2).await;
     let kept = ops::metadata(&mut client, "kept").await.unwrap();
@@ -221,7 +221,7 @@ async fn deleted_topics_stay_deleted_and_created_ones_created() {
 }
 
 #[tokio::test]
-async fn a_clean_stop_ends_with_zero_and_keeps_everything() {
+async fn clean_shutdown_exits_with_zero_and_keeps_producer_state() {
     if skipped_on_kafka() {
         return;
     }
@@ -240,11 +240,11 @@ async fn a_clean_stop_ends_with_zero_and_keeps_everything() {
         let got = produce(&mut client, "stopped", P(7, 0, sequence, 1).batch()).await;
         assert_eq!(got, (code, base), "{sequence}");
     }
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 #[tokio::test]
-async fn a_stop_and_restart_does_not_wait_for_half_a_request_of_the_admin_port() {
+async fn restart_does_not_wait_for_partial_admin_requests() {
     if skipped_on_kafka() {
         return;
     }
@@ -256,21 +256,21 @@ async fn a_stop_and_restart_does_not_wait_for_half_a_request_of_the_admin_port()
             stream.write_all(text.as_bytes()).unwrap();
             stream
         };
-        let asked = ["G", "GET /readyz HTTP/1.1\r\nHost: x\r\n", ""];
-        let asked = asked.map(half);
+        let partial = ["G", "GET /readyz HTTP/1.1\r\nHost: x\r\n", ""];
+        let partial = partial.map(half);
         // Once this later request has a response, the broker has read the partial ones.
         assert_eq!(target.admin("/readyz").status, 200);
         target.gateway(|gateway, _| {
             assert_eq!(gateway.stop().unwrap().code(), Some(0), "round {round}");
             gateway.restart().unwrap();
         });
-        drop(asked);
+        drop(partial);
     }
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 #[tokio::test]
-async fn a_second_start_is_refused_while_the_first_runs() {
+async fn second_process_on_the_same_data_dir_is_rejected() {
     if skipped_on_kafka() {
         return;
     }
@@ -289,10 +289,10 @@ async fn a_second_start_is_refused_while_the_first_runs() {
             .unwrap();
         assert!(!second.status.success(), "{second:?}");
         assert!(second.stdout.is_empty(), "it must not become ready");
-        let said = String::from_utf8_lossy(&second.stderr).into_owned();
+        let stderr = String::from_utf8_lossy(&second.stderr).into_owned();
         let pid = target.process(|process| process.pid()).to_string();
-        assert!(said.contains(&pid), "who runs is named: {said}");
-        assert!(!said.contains("panicked"), "{said}");
+        assert!(stderr.contains(&pid), "who runs is named: {stderr}");
+        assert!(!stderr.contains("panicked"), "{stderr}");
     }
     // The first process is unaffected.
     assert_eq!(
@@ -306,5 +306,5 @@ async fn a_second_start_is_refused_while_the_first_runs() {
         produce(&mut client, "one-of-two", P(7, 0, 0, 1).batch()).await,
         (0, 0)
     );
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }

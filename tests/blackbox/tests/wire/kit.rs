@@ -95,7 +95,7 @@ impl Target {
 
     /// A private broker for a test that checks memory or the log. Those checks skip Kafka, so it
     /// stays shared.
-    pub(crate) fn alone() -> Arc<Self> {
+    pub(crate) fn exclusive() -> Arc<Self> {
         if on_kafka() {
             return Self::shared();
         }
@@ -186,17 +186,17 @@ impl Target {
     }
 
     /// Runs the closure on the broker's process.
-    pub(crate) fn process<T>(&self, look: impl FnOnce(&mut Process) -> T) -> T {
+    pub(crate) fn process<T>(&self, f: impl FnOnce(&mut Process) -> T) -> T {
         match &mut *self.broker.lock() {
-            Broker::Fencepost(gateway, _) => look(gateway.process()),
-            Broker::Kafka(node) => look(node.process()),
+            Broker::Fencepost(gateway, _) => f(gateway.process()),
+            Broker::Kafka(node) => f(node.process()),
         }
     }
 
     /// Runs the closure on the gateway and its data directory. Panics on Kafka.
-    pub(crate) fn gateway<T>(&self, look: impl FnOnce(&mut Gateway, PathBuf) -> T) -> T {
+    pub(crate) fn gateway<T>(&self, f: impl FnOnce(&mut Gateway, PathBuf) -> T) -> T {
         match &mut *self.broker.lock() {
-            Broker::Fencepost(gateway, dir) => look(gateway, dir.path().join("data")),
+            Broker::Fencepost(gateway, dir) => f(gateway, dir.path().join("data")),
             Broker::Kafka(_) => panic!("a test of the gateway's own"),
         }
     }
@@ -214,7 +214,7 @@ impl Target {
     }
 
     /// Fails if the gateway logged a panic, or an error that contains none of `expected`.
-    pub(crate) fn log_is_clean(&self, expected: &[&str]) {
+    pub(crate) fn assert_log_clean(&self, expected: &[&str]) {
         if on_kafka() {
             return;
         }
@@ -292,7 +292,7 @@ pub(crate) fn produce_request(topic: &str, data: &[(i32, Option<Bytes>)]) -> Pro
 }
 
 /// Every partition's response, in order.
-pub(crate) fn answers(response: &ProduceResponse) -> Vec<PartitionProduceResponse> {
+pub(crate) fn partition_responses(response: &ProduceResponse) -> Vec<PartitionProduceResponse> {
     let topics = response.responses.iter();
     topics
         .flat_map(|topic| topic.partition_responses.clone())
@@ -301,17 +301,20 @@ pub(crate) fn answers(response: &ProduceResponse) -> Vec<PartitionProduceRespons
 
 /// Every partition's error code, in order.
 pub(crate) fn codes(response: &ProduceResponse) -> Vec<i16> {
-    answers(response).iter().map(|p| p.error_code).collect()
+    partition_responses(response)
+        .iter()
+        .map(|p| p.error_code)
+        .collect()
 }
 
 /// Sends one batch to partition 0 and returns the code and base offset.
 pub(crate) async fn produce(client: &mut RawClient, topic: &str, batch: Bytes) -> (i16, i64) {
-    let answer = ops::produce(client, topic, 0, batch).await.unwrap();
-    (answer.error_code, answer.base_offset)
+    let response = ops::produce(client, topic, 0, batch).await.unwrap();
+    (response.error_code, response.base_offset)
 }
 
 /// The latest offset of partition 0.
-pub(crate) async fn end_of(client: &mut RawClient, topic: &str) -> i64 {
+pub(crate) async fn end_offset(client: &mut RawClient, topic: &str) -> i64 {
     ops::list_offsets(client, topic, 1, ops::LATEST)
         .await
         .unwrap()[0]
@@ -323,7 +326,7 @@ pub(crate) fn text(text: &str) -> StrBytes {
 }
 
 /// Whether the broker responds on a new connection.
-pub(crate) async fn serves(target: &Target) -> bool {
+pub(crate) async fn is_serving(target: &Target) -> bool {
     let mut client = target.connect().await;
     ops::api_versions(&mut client).await.is_ok()
 }

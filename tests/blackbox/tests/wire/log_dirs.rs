@@ -14,13 +14,13 @@ use crate::kit::{Target, differs, on_kafka, plain, produce};
 use crate::tools::tool;
 
 /// Describes the only log directory, for the given partitions or for all.
-async fn directory(
+async fn describe_log_dir(
     client: &mut RawClient,
     version: i16,
-    asked: Option<&[(&str, &[i32])]>,
+    requested: Option<&[(&str, &[i32])]>,
 ) -> DescribeLogDirsResult {
-    let topics = asked.map(|asked| {
-        let topics = asked.iter().map(|(name, partitions)| {
+    let topics = requested.map(|requested| {
+        let topics = requested.iter().map(|(name, partitions)| {
             DescribableLogDirTopic::default()
                 .with_topic(ops::topic_name(name))
                 .with_partitions(partitions.to_vec())
@@ -37,7 +37,7 @@ async fn directory(
 }
 
 /// Stored size of a batch. Fencepost adds a journal frame header.
-fn stored(batch: &Bytes) -> i64 {
+fn stored_size(batch: &Bytes) -> i64 {
     let header = differs("log-dir-sizes", 0, 64);
     i64::try_from(batch.len()).unwrap() + header
 }
@@ -59,19 +59,19 @@ fn names(directory: &DescribeLogDirsResult) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn partitions_have_the_bytes_of_their_batches() {
+async fn partition_size_is_the_sum_of_its_batches() {
     let target = Target::shared();
     let mut client = target.with_topic("dirs", 3).await;
     ops::create_topic(&mut client, "dirs-other", 1, &[])
         .await
         .unwrap();
     let batch = plain(7);
-    let len = stored(&batch);
+    let len = stored_size(&batch);
     for _ in 0..2 {
         assert_eq!(produce(&mut client, "dirs", batch.clone()).await.0, 0);
     }
     for version in 1..=4 {
-        let all = directory(&mut client, version, None).await;
+        let all = describe_log_dir(&mut client, version, None).await;
         assert!(all.log_dir.starts_with('/'), "{}", all.log_dir);
         let found = names(&all);
         assert!(found.contains(&"dirs") && found.contains(&"dirs-other"));
@@ -83,34 +83,35 @@ async fn partitions_have_the_bytes_of_their_batches() {
         }
     }
     // A subset, with duplicates and unknown partitions.
-    let asked: [(&str, &[i32]); 4] = [
+    let requested: [(&str, &[i32]); 4] = [
         ("dirs", &[2, 0, 2]),
         ("no-such-topic", &[0]),
         ("dirs", &[0, 9, -1]),
         ("dirs-other", &[]),
     ];
-    let some = directory(&mut client, 4, Some(&asked)).await;
+    let some = describe_log_dir(&mut client, 4, Some(&requested)).await;
     assert_eq!(names(&some), ["dirs"]);
     assert_eq!(sizes(&some.topics[0]), [(0, 2 * len), (2, 0)].into());
-    let none = directory(&mut client, 4, Some(&[])).await;
+    let none = describe_log_dir(&mut client, 4, Some(&[])).await;
     assert!(none.topics.is_empty());
 }
 
 /// The size drops in steps: Kafka frees whole segments, and Fencepost whole ranges of the journal.
 #[tokio::test]
-async fn what_was_deleted_is_not_counted_for_ever() {
+async fn deleted_records_stop_counting_toward_the_size() {
     let target = Target::shared();
     let mut client = target.with_topic("dirs-cut", 1).await;
     let batch = plain(7);
-    let len = stored(&batch);
+    let len = stored_size(&batch);
     for _ in 0..3 {
         assert_eq!(produce(&mut client, "dirs-cut", batch.clone()).await.0, 0);
     }
-    let asked: [(&str, &[i32]); 1] = [("dirs-cut", &[0])];
+    let requested: [(&str, &[i32]); 1] = [("dirs-cut", &[0])];
     for (offset, least) in [(14, len), (21, 0)] {
-        let deleted = crate::trimming::delete(&mut client, 2, "dirs-cut", &[(0, offset)]).await;
+        let deleted =
+            crate::trimming::delete_records(&mut client, 2, "dirs-cut", &[(0, offset)]).await;
         assert_eq!(deleted, [(0, 0, offset)]);
-        let cut = directory(&mut client, 4, Some(&asked)).await;
+        let cut = describe_log_dir(&mut client, 4, Some(&requested)).await;
         let size = sizes(&cut.topics[0])[&0];
         assert!((least..=3 * len).contains(&size), "{size} of {len} each");
         if !on_kafka() && least == 0 {
@@ -121,7 +122,7 @@ async fn what_was_deleted_is_not_counted_for_ever() {
 
 #[tokio::test]
 #[ignore = "stage kafka: needs a JVM"]
-async fn log_dirs_by_the_tool() {
+async fn kafka_log_dirs_tool_reports_sizes() {
     let target = Target::shared();
     let mut client = target.with_topic("dirs-tool", 2).await;
     assert_eq!(produce(&mut client, "dirs-tool", plain(7)).await.0, 0);
@@ -134,14 +135,18 @@ async fn log_dirs_by_the_tool() {
     let mut partitions = directory["partitions"].as_array().unwrap().clone();
     partitions.sort_by_key(|one| one["partition"].as_str().unwrap().to_owned());
     let expected = serde_json::json!([
-        {"partition": "dirs-tool-0", "size": stored(&plain(7)), "offsetLag": 0, "isFuture": false},
+        {"partition": "dirs-tool-0", "size": stored_size(&plain(7)), "offsetLag": 0, "isFuture": false},
         {"partition": "dirs-tool-1", "size": 0, "offsetLag": 0, "isFuture": false},
     ]);
     assert_eq!(serde_json::Value::Array(partitions), expected);
 }
 
 /// Sends ListConfigResources. Returns the error code and each resource's type and name.
-async fn listed(client: &mut RawClient, version: i16, types: &[i8]) -> (i16, Vec<(i8, String)>) {
+async fn list_resources(
+    client: &mut RawClient,
+    version: i16,
+    types: &[i8],
+) -> (i16, Vec<(i8, String)>) {
     let request = ListConfigResourcesRequest::default().with_resource_types(types.to_vec());
     let response = client.call(&request, version).await.unwrap();
     let resources = response.config_resources.iter();
@@ -153,30 +158,33 @@ async fn listed(client: &mut RawClient, version: i16, types: &[i8]) -> (i16, Vec
 }
 
 #[tokio::test]
-async fn topics_and_brokers_have_configs() {
+async fn list_config_resources_returns_topics_and_brokers() {
     let target = Target::shared();
     let mut client = target.with_topic("has-configs", 1).await;
     let metadata = ops::metadata(&mut client, "has-configs").await.unwrap();
     let broker = metadata.brokers[0].node_id.0.to_string();
     let topic = (2, "has-configs".to_owned());
 
-    let (code, all) = listed(&mut client, 1, &[]).await;
+    let (code, all) = list_resources(&mut client, 1, &[]).await;
     assert_eq!(code, 0);
     assert!(all.contains(&topic) && all.contains(&(4, broker.clone())));
     assert!(all.contains(&(8, broker.clone())));
 
-    let (code, topics) = listed(&mut client, 1, &[2, 2]).await;
+    let (code, topics) = list_resources(&mut client, 1, &[2, 2]).await;
     assert_eq!(code, 0);
     assert!(topics.contains(&topic) && topics.iter().all(|(kind, _)| *kind == 2));
-    assert_eq!(listed(&mut client, 1, &[4]).await, (0, vec![(4, broker)]));
+    assert_eq!(
+        list_resources(&mut client, 1, &[4]).await,
+        (0, vec![(4, broker)])
+    );
     for types in [&[16][..], &[32], &[16, 32]] {
-        assert_eq!(listed(&mut client, 1, types).await, (0, vec![]));
+        assert_eq!(list_resources(&mut client, 1, types).await, (0, vec![]));
     }
     // Version 0 lists only client metrics resources.
-    assert_eq!(listed(&mut client, 0, &[]).await, (0, vec![]));
+    assert_eq!(list_resources(&mut client, 0, &[]).await, (0, vec![]));
     for types in [&[0][..], &[1], &[3], &[64], &[-1], &[2, 77]] {
         assert_eq!(
-            listed(&mut client, 1, types).await,
+            list_resources(&mut client, 1, types).await,
             (35, vec![]),
             "{types:?}"
         );

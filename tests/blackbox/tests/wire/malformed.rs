@@ -19,13 +19,13 @@ const GROWTH_MAX: u64 = 48 << 20;
 
 /// How the broker reacts to the bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Seen {
+pub(crate) enum Outcome {
     /// The connection is closed without a response.
     Closed,
     /// Responses with these correlation IDs. The connection stays usable.
-    Answered(Vec<i32>),
+    Responses(Vec<i32>),
     /// One response with this correlation ID, then the connection is closed.
-    AnsweredThenClosed(i32),
+    ResponseThenClosed(i32),
     /// One response with exactly these bytes. The connection stays usable.
     Bytes(Vec<u8>),
     /// No response, and the connection stays open.
@@ -41,13 +41,13 @@ pub(crate) struct Row {
     pub(crate) fin: bool,
     /// Whether to write one byte at a time.
     pub(crate) bytewise: bool,
-    pub(crate) kafka: Seen,
+    pub(crate) kafka: Outcome,
     /// Name of the known difference, and Fencepost's outcome.
-    pub(crate) ours: Option<(&'static str, Seen)>,
+    pub(crate) ours: Option<(&'static str, Outcome)>,
 }
 
 impl Row {
-    pub(crate) fn new(name: &'static str, bytes: Vec<u8>, kafka: Seen) -> Self {
+    pub(crate) fn new(name: &'static str, bytes: Vec<u8>, kafka: Outcome) -> Self {
         Self {
             name,
             bytes,
@@ -58,17 +58,17 @@ impl Row {
         }
     }
 
-    pub(crate) fn ours(mut self, difference: &'static str, seen: Seen) -> Self {
-        self.ours = Some((difference, seen));
+    pub(crate) fn ours(mut self, difference: &'static str, outcome: Outcome) -> Self {
+        self.ours = Some((difference, outcome));
         self
     }
 
-    pub(crate) fn expected(&self) -> &Seen {
+    pub(crate) fn expected(&self) -> &Outcome {
         match &self.ours {
-            Some((id, seen)) => {
+            Some((id, outcome)) => {
                 let known = KNOWN_DIFFERENCES.iter().any(|(name, _)| name == id);
                 assert!(known, "{id} is not in the list of differences");
-                if on_kafka() { &self.kafka } else { seen }
+                if on_kafka() { &self.kafka } else { outcome }
             }
             None => &self.kafka,
         }
@@ -146,41 +146,41 @@ pub(crate) async fn check(target: &Target, row: &Row) {
         client.shutdown_write().await.unwrap();
     }
     match row.expected() {
-        Seen::Closed => {
+        Outcome::Closed => {
             let got = next(&mut client).await;
             assert!(got.is_none(), "{}: answered {got:?}", row.name);
         }
-        Seen::Answered(ids) => {
+        Outcome::Responses(ids) => {
             for id in ids {
                 let frame = next(&mut client).await;
                 let frame = frame.unwrap_or_else(|| panic!("{}: closed", row.name));
                 assert_eq!(correlation_id(&frame), *id, "{}", row.name);
             }
-            still_served(&mut client, row).await;
+            assert_still_usable(&mut client, row).await;
         }
-        Seen::AnsweredThenClosed(id) => {
+        Outcome::ResponseThenClosed(id) => {
             let frame = next(&mut client).await;
             let frame = frame.unwrap_or_else(|| panic!("{}: closed", row.name));
             assert_eq!(correlation_id(&frame), *id, "{}", row.name);
             assert!(next(&mut client).await.is_none(), "{}", row.name);
         }
-        Seen::Bytes(expected) => {
+        Outcome::Bytes(expected) => {
             let frame = next(&mut client).await;
             let frame = frame.unwrap_or_else(|| panic!("{}: closed", row.name));
             assert_eq!(frame[..], expected[..], "{}", row.name);
-            still_served(&mut client, row).await;
+            assert_still_usable(&mut client, row).await;
         }
-        Seen::Waits => {
+        Outcome::Waits => {
             let silent = client.is_silent_for(QUIET).await;
             assert!(silent, "{}: something came", row.name);
         }
     }
 }
 
-async fn still_served(client: &mut RawClient, row: &Row) {
+async fn assert_still_usable(client: &mut RawClient, row: &Row) {
     if !row.fin {
-        let answer = ops::api_versions(client).await;
-        assert!(answer.is_ok(), "{}: {answer:?}", row.name);
+        let response = ops::api_versions(client).await;
+        assert!(response.is_ok(), "{}: {response:?}", row.name);
     }
 }
 
@@ -194,12 +194,12 @@ pub(crate) async fn run(target: &Target, rows: &[Row]) {
         let served = ops::api_versions(&mut bystander).await;
         assert!(served.is_ok(), "after {}: {served:?}", row.name);
     }
-    bounded(target, before);
-    assert!(crate::kit::serves(target).await);
+    assert_bounded(target, before);
+    assert!(crate::kit::is_serving(target).await);
 }
 
 /// Asserts that peak resident memory grew little since `before`, and that the log is clean.
-pub(crate) fn bounded(target: &Target, before: u64) {
+pub(crate) fn assert_bounded(target: &Target, before: u64) {
     let after = target.process(|process| process.rss_peak_bytes().unwrap());
     if !on_kafka() {
         assert!(
@@ -207,5 +207,5 @@ pub(crate) fn bounded(target: &Target, before: u64) {
             "memory went from {before} to {after}"
         );
     }
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }

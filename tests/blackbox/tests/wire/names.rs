@@ -5,7 +5,7 @@ use std::path::Path;
 
 use blackbox::raw::{group, ops};
 
-use crate::kit::{Target, end_of, plain, produce, skipped_on_kafka};
+use crate::kit::{Target, end_offset, plain, produce, skipped_on_kafka};
 
 /// Fails if two paths below `dir` would be one on a file system that ignores case.
 fn assert_distinct_without_case(dir: &Path) {
@@ -22,7 +22,7 @@ fn assert_distinct_without_case(dir: &Path) {
 }
 
 #[tokio::test]
-async fn names_that_differ_in_case_or_are_used_by_the_volume_stay_apart() {
+async fn reserved_names_and_case_variants_do_not_collide() {
     if skipped_on_kafka() {
         return;
     }
@@ -68,11 +68,11 @@ async fn names_that_differ_in_case_or_are_used_by_the_volume_stay_apart() {
     });
     let mut client = target.connect().await;
     for (count, name) in (1..).zip(names) {
-        assert_eq!(end_of(&mut client, name).await, count, "{name}");
+        assert_eq!(end_offset(&mut client, name).await, count, "{name}");
         let committed = group::committed(&mut client, name, "Orders", 1).await;
         assert_eq!(committed.unwrap(), [count], "{name}");
     }
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 #[tokio::test]

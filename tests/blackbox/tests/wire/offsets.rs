@@ -18,20 +18,20 @@ use kafka_protocol::messages::{
 };
 
 use crate::fsyncs::counter;
-use crate::groups::{connect, delete, group_id, joining, member};
+use crate::groups::{connect, delete, group_id, join, join_params};
 use crate::kit::{Target, differs, on_kafka, skipped_on_kafka, text};
 
 /// Member ID and generation of a commit from outside the group.
-const NOBODY: (&str, i32) = ("", -1);
+const NO_MEMBER: (&str, i32) = ("", -1);
 
 /// An OffsetCommit of (topic, partition, offset), metadata `m`, leader epoch 0.
-fn committing(
+fn commit_request(
     group: &str,
-    who: (&str, i32),
+    committer: (&str, i32),
     v: i16,
-    of: &[(&str, i32, i64)],
+    entries: &[(&str, i32, i64)],
 ) -> OffsetCommitRequest {
-    let topics = of.iter().map(|(topic, partition, offset)| {
+    let topics = entries.iter().map(|(topic, partition, offset)| {
         let mut partition = OffsetCommitRequestPartition::default()
             .with_partition_index(*partition)
             .with_committed_offset(*offset)
@@ -45,8 +45,8 @@ fn committing(
     });
     let request = OffsetCommitRequest::default()
         .with_group_id(group_id(group))
-        .with_member_id(text(who.0))
-        .with_generation_id_or_member_epoch(who.1)
+        .with_member_id(text(committer.0))
+        .with_generation_id_or_member_epoch(committer.1)
         .with_topics(topics.collect());
     if v <= 4 {
         request.with_retention_time_ms(-1)
@@ -65,18 +65,23 @@ async fn send(client: &mut RawClient, request: &OffsetCommitRequest, v: i16) -> 
 async fn commit(
     client: &mut RawClient,
     group: &str,
-    who: (&str, i32),
+    committer: (&str, i32),
     v: i16,
-    of: &[(&str, i32, i64)],
+    entries: &[(&str, i32, i64)],
 ) -> Vec<i16> {
-    send(client, &committing(group, who, v, of), v).await
+    send(client, &commit_request(group, committer, v, entries), v).await
 }
 
 /// Offset and code of partitions of one topic, by OffsetFetch v5.
-async fn fetch(client: &mut RawClient, group: &str, topic: &str, of: &[i32]) -> Vec<(i64, i16)> {
+async fn fetch(
+    client: &mut RawClient,
+    group: &str,
+    topic: &str,
+    entries: &[i32],
+) -> Vec<(i64, i16)> {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(ops::topic_name(topic))
-        .with_partition_indexes(of.to_vec());
+        .with_partition_indexes(entries.to_vec());
     let request = OffsetFetchRequest::default()
         .with_group_id(group_id(group))
         .with_topics(Some(vec![topic]));
@@ -100,9 +105,9 @@ async fn fetch(client: &mut RawClient, group: &str, topic: &str, of: &[i32]) -> 
 async fn delete_offsets(
     client: &mut RawClient,
     group: &str,
-    of: &[(&str, i32)],
+    entries: &[(&str, i32)],
 ) -> (i16, BTreeMap<String, i16>) {
-    let topics = of.iter().map(|(topic, partition)| {
+    let topics = entries.iter().map(|(topic, partition)| {
         let partition = OffsetDeleteRequestPartition::default().with_partition_index(*partition);
         OffsetDeleteRequestTopic::default()
             .with_name(ops::topic_name(topic))
@@ -118,7 +123,7 @@ async fn delete_offsets(
 }
 
 #[tokio::test]
-async fn g10_a_group_that_is_not_there_takes_offsets_of_nobody_only() {
+async fn missing_group_accepts_only_commits_without_a_member() {
     let target = Target::shared();
     target.with_topic("offsets-g10", 2).await;
     let mut client = connect(&target, "o10").await;
@@ -129,7 +134,7 @@ async fn g10_a_group_that_is_not_there_takes_offsets_of_nobody_only() {
         fetch(&mut client, "o10", "offsets-g10", &[0]).await,
         [(-1, 0)]
     );
-    assert_eq!(commit(&mut client, "o10", NOBODY, 8, &one).await, [0]);
+    assert_eq!(commit(&mut client, "o10", NO_MEMBER, 8, &one).await, [0]);
     assert_eq!(
         fetch(&mut client, "o10", "offsets-g10", &[0, 1]).await,
         [(5, 0), (-1, 0)]
@@ -142,12 +147,12 @@ async fn every_version_commits_and_fetches() {
     target.with_topic("offsets-versions", 2).await;
     let mut client = connect(&target, "ov").await;
     for v in 2..=9 {
-        let of = [
+        let entries = [
             ("offsets-versions", 0, i64::from(v)),
             ("offsets-versions", 1, 7),
         ];
         assert_eq!(
-            commit(&mut client, "ov", NOBODY, v, &of).await,
+            commit(&mut client, "ov", NO_MEMBER, v, &entries).await,
             [0, 0],
             "v{v}"
         );
@@ -205,17 +210,17 @@ async fn every_version_commits_and_fetches() {
 }
 
 #[tokio::test]
-async fn partitions_fail_alone_and_before_their_group() {
+async fn partition_errors_take_precedence_over_group_errors() {
     let target = Target::shared();
     target.with_topic("offsets-alone", 1).await;
     let mut client = connect(&target, "oa").await;
-    let of = [
+    let entries = [
         ("offsets-alone", 0, 1),
         ("offsets-alone", 1, 1),
         ("offsets-none", 0, 1),
     ];
-    for (who, code) in [(NOBODY, 0), (("x", 1), 25)] {
-        let request = committing("oa", who, 8, &of);
+    for (committer, code) in [(NO_MEMBER, 0), (("x", 1), 25)] {
+        let request = commit_request("oa", committer, 8, &entries);
         let response = client.call(&request, 8).await.unwrap();
         let topics = response.topics.iter();
         // Kafka lists unknown partitions first.
@@ -230,7 +235,7 @@ async fn partitions_fail_alone_and_before_their_group() {
         ];
         assert_eq!(codes, BTreeMap::from(expected));
     }
-    let mut long = committing("oa", NOBODY, 8, &[("offsets-alone", 0, 2)]);
+    let mut long = commit_request("oa", NO_MEMBER, 8, &[("offsets-alone", 0, 2)]);
     long.topics[0].partitions[0].committed_metadata = Some(text(&"x".repeat(4097)));
     assert_eq!(send(&mut client, &long, 8).await, [12]);
     assert_eq!(
@@ -246,12 +251,12 @@ async fn partitions_fail_alone_and_before_their_group() {
 }
 
 #[tokio::test]
-async fn metadata_is_as_long_as_it_is_in_utf_16() {
+async fn metadata_length_is_counted_in_utf_16_units() {
     let target = Target::shared();
     target.with_topic("offsets-utf16", 1).await;
     let mut client = connect(&target, "ou").await;
     let with = |metadata: String| {
-        let mut request = committing("ou", NOBODY, 8, &[("offsets-utf16", 0, 2)]);
+        let mut request = commit_request("ou", NO_MEMBER, 8, &[("offsets-utf16", 0, 2)]);
         request.topics[0].partitions[0].committed_metadata = Some(text(&metadata));
         request
     };
@@ -265,12 +270,12 @@ async fn metadata_is_as_long_as_it_is_in_utf_16() {
 }
 
 #[tokio::test]
-async fn what_is_asked_for_twice_is_answered_in_proportion() {
+async fn offset_fetch_does_not_repeat_duplicate_entries() {
     let target = Target::shared();
     target.with_topic("offsets-twice", 1).await;
     let mut client = connect(&target, "oz").await;
     let one = [("offsets-twice", 0, 5)];
-    assert_eq!(commit(&mut client, "oz", NOBODY, 8, &one).await, [0]);
+    assert_eq!(commit(&mut client, "oz", NO_MEMBER, 8, &one).await, [0]);
     let partitions = fetch(&mut client, "oz", "offsets-twice", &[0, 0]).await;
     let expected = differs(
         "offset-fetch-partition-twice",
@@ -287,42 +292,46 @@ async fn what_is_asked_for_twice_is_answered_in_proportion() {
     let request = OffsetFetchRequest::default()
         .with_topics(Some(Vec::new()))
         .with_groups(vec![group.clone(), group]);
-    let answer = client.call(&request, 8).await.unwrap();
-    let codes: Vec<i16> = answer.groups.iter().map(|group| group.error_code).collect();
+    let response = client.call(&request, 8).await.unwrap();
+    let codes: Vec<i16> = response
+        .groups
+        .iter()
+        .map(|group| group.error_code)
+        .collect();
     let expected = differs("offset-fetch-group-twice", [0, 0], [0, 42]);
     assert_eq!(codes, expected);
 }
 
 #[tokio::test]
-async fn a_group_without_a_name_is_refused() {
+async fn offset_delete_rejects_an_empty_group_id() {
     let target = Target::shared();
     target.with_topic("offsets-nameless", 1).await;
     let mut client = connect(&target, "on").await;
-    let of = [("offsets-nameless", 0)];
+    let entries = [("offsets-nameless", 0)];
     assert_eq!(
-        delete_offsets(&mut client, "", &of).await,
+        delete_offsets(&mut client, "", &entries).await,
         (24, BTreeMap::new())
     );
 }
 
 #[tokio::test]
-async fn a_member_continues_after_kill_9_also_before_its_first_commit() {
+async fn membership_survives_a_kill_before_the_first_commit() {
     let target = Target::start(&[]);
     target.with_topic("offsets-first", 1).await;
-    let mut member = member(&target, &joining("of", "")).await;
+    let mut member = join(&target, &join_params("of", "")).await;
     let id = member.id.clone();
     assert_eq!(member.sync("of", &[(&id, "a")]).await.error_code, 0);
     target.kill_and_restart();
     let mut client = connect(&target, "of").await;
-    let who = (id.as_str(), member.generation);
+    let committer = (id.as_str(), member.generation);
     for v in [8, 9] {
-        let of = [("offsets-first", 0, 5)];
+        let entries = [("offsets-first", 0, 5)];
         // Retry while the group's file loads.
         let mut codes = vec![14];
         let mut pace = tokio::time::interval(Duration::from_millis(100));
         for _ in 0..600 {
             pace.tick().await;
-            codes = commit(&mut client, "of", who, v, &of).await;
+            codes = commit(&mut client, "of", committer, v, &entries).await;
             if codes != [14] {
                 break;
             }
@@ -332,47 +341,50 @@ async fn a_member_continues_after_kill_9_also_before_its_first_commit() {
 }
 
 #[tokio::test]
-async fn g07_members_commit_in_their_generation() {
+async fn commit_requires_the_current_generation() {
     let target = Target::shared();
     target.with_topic("offsets-g07", 1).await;
-    let mut member = member(&target, &joining("o07", "")).await;
-    let of = [("offsets-g07", 0, 5)];
+    let mut member = join(&target, &join_params("o07", "")).await;
+    let entries = [("offsets-g07", 0, 5)];
     let (id, generation) = (member.id.clone(), member.generation);
-    let who = (id.as_str(), generation);
+    let committer = (id.as_str(), generation);
     let client = &mut member.client;
     // Before the leader's SyncGroup: REBALANCE_IN_PROGRESS (27).
-    assert_eq!(commit(client, "o07", who, 8, &of).await, [27]);
+    assert_eq!(commit(client, "o07", committer, 8, &entries).await, [27]);
     assert_eq!(
-        commit(client, "o07", (&id, generation + 1), 8, &of).await,
+        commit(client, "o07", (&id, generation + 1), 8, &entries).await,
         [22]
     );
     assert_eq!(member.sync("o07", &[(&id, "a")]).await.error_code, 0);
     let client = &mut member.client;
-    assert_eq!(commit(client, "o07", who, 8, &of).await, [0]);
+    assert_eq!(commit(client, "o07", committer, 8, &entries).await, [0]);
     assert_eq!(
-        commit(client, "o07", (&id, generation - 1), 8, &of).await,
+        commit(client, "o07", (&id, generation - 1), 8, &entries).await,
         [22]
     );
-    assert_eq!(commit(client, "o07", ("x", generation), 8, &of).await, [25]);
-    assert_eq!(commit(client, "o07", NOBODY, 8, &of).await, [25]);
+    assert_eq!(
+        commit(client, "o07", ("x", generation), 8, &entries).await,
+        [25]
+    );
+    assert_eq!(commit(client, "o07", NO_MEMBER, 8, &entries).await, [25]);
     assert_eq!(fetch(client, "o07", "offsets-g07", &[0]).await, [(5, 0)]);
 }
 
 #[tokio::test]
-async fn g11_offsets_of_subscribed_topics_stay() {
+async fn offset_delete_rejects_subscribed_topics() {
     let target = Target::shared();
     // The topic that the members of this suite subscribe to.
     let mut client = target.connect().await;
     let made = ops::create_topic(&mut client, "t", 1, &[]).await;
     drop(made);
     target.with_topic("offsets-g11", 1).await;
-    let mut member = member(&target, &joining("o11", "")).await;
+    let mut member = join(&target, &join_params("o11", "")).await;
     let id = member.id.clone();
     assert_eq!(member.sync("o11", &[(&id, "a")]).await.error_code, 0);
-    let who = (id.as_str(), member.generation);
+    let committer = (id.as_str(), member.generation);
     let client = &mut member.client;
-    let of = [("t", 0, 5), ("offsets-g11", 0, 5)];
-    assert_eq!(commit(client, "o11", who, 8, &of).await, [0, 0]);
+    let entries = [("t", 0, 5), ("offsets-g11", 0, 5)];
+    assert_eq!(commit(client, "o11", committer, 8, &entries).await, [0, 0]);
     let both = [("t", 0), ("offsets-g11", 0), ("offsets-none", 0)];
     let (code, codes) = delete_offsets(client, "o11", &both).await;
     assert_eq!((code, codes["t"], codes["offsets-g11"]), (0, 86, 0));
@@ -390,15 +402,15 @@ async fn a_deleted_group_has_no_offsets() {
     let target = Target::shared();
     target.with_topic("offsets-deleted", 1).await;
     let mut client = connect(&target, "od").await;
-    let of = [("offsets-deleted", 0, 5)];
-    assert_eq!(commit(&mut client, "od", NOBODY, 8, &of).await, [0]);
+    let entries = [("offsets-deleted", 0, 5)];
+    assert_eq!(commit(&mut client, "od", NO_MEMBER, 8, &entries).await, [0]);
     assert_eq!(delete(&mut client, "od").await, 0);
     assert_eq!(delete(&mut client, "od").await, 69);
     assert_eq!(
         fetch(&mut client, "od", "offsets-deleted", &[0]).await,
         [(-1, 0)]
     );
-    assert_eq!(commit(&mut client, "od", NOBODY, 8, &of).await, [0]);
+    assert_eq!(commit(&mut client, "od", NO_MEMBER, 8, &entries).await, [0]);
     assert_eq!(
         fetch(&mut client, "od", "offsets-deleted", &[0]).await,
         [(5, 0)]
@@ -406,12 +418,12 @@ async fn a_deleted_group_has_no_offsets() {
 }
 
 #[tokio::test]
-async fn a_recreated_topic_inherits_nothing() {
+async fn recreated_topic_has_no_committed_offsets() {
     let target = Target::shared();
     target.with_topic("offsets-again", 1).await;
     let mut client = connect(&target, "oi").await;
-    let of = [("offsets-again", 0, 5)];
-    assert_eq!(commit(&mut client, "oi", NOBODY, 8, &of).await, [0]);
+    let entries = [("offsets-again", 0, 5)];
+    assert_eq!(commit(&mut client, "oi", NO_MEMBER, 8, &entries).await, [0]);
     let request = DeleteTopicsRequest::default()
         .with_topic_names(vec![ops::topic_name("offsets-again")])
         .with_timeout_ms(30_000);
@@ -450,8 +462,11 @@ async fn acknowledged_commits_outlive_kill_9() {
             waiting.push(async move {
                 let mut last = 0;
                 for offset in round * 100..round * 100 + 10 {
-                    let of = [("offsets-killed", n % 4, offset)];
-                    assert_eq!(commit(&mut client, &group, NOBODY, 8, &of).await, [0]);
+                    let entries = [("offsets-killed", n % 4, offset)];
+                    assert_eq!(
+                        commit(&mut client, &group, NO_MEMBER, 8, &entries).await,
+                        [0]
+                    );
                     last = offset;
                 }
                 last
@@ -466,7 +481,7 @@ async fn acknowledged_commits_outlive_kill_9() {
             assert_eq!(found, [(last, 0)], "{group}");
         }
     }
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 #[tokio::test]
@@ -480,8 +495,8 @@ async fn commits_of_one_group_are_written() {
     let mut client = connect(&target, "os").await;
     let before = writes();
     for offset in 0..20 {
-        let of = [("offsets-shared", 0, offset)];
-        assert_eq!(commit(&mut client, "os", NOBODY, 8, &of).await, [0]);
+        let entries = [("offsets-shared", 0, offset)];
+        assert_eq!(commit(&mut client, "os", NO_MEMBER, 8, &entries).await, [0]);
     }
     assert_eq!(writes() - before, 20, "each alone is written alone");
     let mut clients = Vec::new();
@@ -491,8 +506,8 @@ async fn commits_of_one_group_are_written() {
     let before = writes();
     let running = clients.into_iter().map(|mut client| async move {
         for offset in 0..20 {
-            let of = [("offsets-shared", 0, offset)];
-            assert_eq!(commit(&mut client, "os", NOBODY, 8, &of).await, [0]);
+            let entries = [("offsets-shared", 0, offset)];
+            assert_eq!(commit(&mut client, "os", NO_MEMBER, 8, &entries).await, [0]);
         }
     });
     futures_util::future::join_all(running).await;

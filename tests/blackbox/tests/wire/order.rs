@@ -34,74 +34,76 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
 use crate::groups::{connect, group_id};
-use crate::kit::{P, Target, answers, end_of, plain, produce_request, skipped_on_kafka, text};
+use crate::kit::{
+    P, Target, end_offset, partition_responses, plain, produce_request, skipped_on_kafka, text,
+};
 use crate::reading::{fetch_request, partitions, records};
 
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// An encoded request, and a function that summarizes its response for comparison.
-struct Ask {
+struct Call {
     frame: Bytes,
-    said: Box<dyn Fn(Bytes) -> String + Send>,
+    summarize: Box<dyn Fn(Bytes) -> String + Send>,
 }
 
-fn ask<R: Request, S: std::fmt::Debug>(
+fn call<R: Request, S: std::fmt::Debug>(
     request: &R,
     version: i16,
-    said: impl Fn(R::Response) -> S + Send + 'static,
-) -> Ask {
-    Ask {
+    summarize: impl Fn(R::Response) -> S + Send + 'static,
+) -> Call {
+    Call {
         frame: encode_request(request, version, 0).unwrap(),
-        said: Box::new(move |frame| {
+        summarize: Box::new(move |frame| {
             let (_, response) = decode_response::<R>(frame, version).unwrap();
-            format!("{:?}", said(response))
+            format!("{:?}", summarize(response))
         }),
     }
 }
 
-async fn answer(client: &mut RawClient, ask: &Ask) -> String {
-    (ask.said)(client.receive_frame().await.unwrap().unwrap())
+async fn receive(client: &mut RawClient, call: &Call) -> String {
+    (call.summarize)(client.receive_frame().await.unwrap().unwrap())
 }
 
 /// Sends all requests in one write.
-async fn at_once(client: &mut RawClient, asked: &[Ask]) -> Vec<String> {
-    let frames: Vec<&[u8]> = asked.iter().map(|ask| &ask.frame[..]).collect();
+async fn pipelined(client: &mut RawClient, calls: &[Call]) -> Vec<String> {
+    let frames: Vec<&[u8]> = calls.iter().map(|call| &call.frame[..]).collect();
     client.send_bytes(&frames.concat()).await.unwrap();
-    let mut said = Vec::new();
-    for ask in asked {
-        said.push(answer(client, ask).await);
+    let mut responses = Vec::new();
+    for call in calls {
+        responses.push(receive(client, call).await);
     }
-    said
+    responses
 }
 
-async fn one_by_one(client: &mut RawClient, asked: &[Ask]) -> Vec<String> {
-    let mut said = Vec::new();
-    for ask in asked {
-        client.send_bytes(&ask.frame).await.unwrap();
-        said.push(answer(client, ask).await);
+async fn sequential(client: &mut RawClient, calls: &[Call]) -> Vec<String> {
+    let mut responses = Vec::new();
+    for call in calls {
+        client.send_bytes(&call.frame).await.unwrap();
+        responses.push(receive(client, call).await);
     }
-    said
+    responses
 }
 
 /// A request about one topic or group.
 #[derive(Debug, Clone, Copy)]
 enum Op {
-    Create(i32),
-    Delete,
-    Grow(i32),
-    Describe,
+    CreateTopic(i32),
+    DeleteTopic,
+    CreatePartitions(i32),
+    Metadata,
     Produce,
-    Sequence(i32),
-    Ends,
+    IdempotentProduce(i32),
+    ListOffsets,
     Fetch,
-    Trim,
-    Commit(i64),
-    Committed,
-    Uncommit,
-    Forget,
-    Groups,
-    Set(u32),
-    Shown,
+    DeleteRecords,
+    OffsetCommit(i64),
+    OffsetFetch,
+    OffsetDelete,
+    DeleteGroup,
+    ListGroups,
+    AlterConfigs(u32),
+    DescribeConfigs,
 }
 
 /// An operation, and the index of its topic and group.
@@ -109,37 +111,37 @@ type Step = (Op, u8);
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let op = prop_oneof![
-        1 => (1..3).prop_map(Op::Create),
-        1 => Just(Op::Delete),
-        1 => (1..4).prop_map(Op::Grow),
-        1 => Just(Op::Describe),
+        1 => (1..3).prop_map(Op::CreateTopic),
+        1 => Just(Op::DeleteTopic),
+        1 => (1..4).prop_map(Op::CreatePartitions),
+        1 => Just(Op::Metadata),
         3 => Just(Op::Produce),
-        3 => (0..4).prop_map(Op::Sequence),
-        1 => Just(Op::Ends),
+        3 => (0..4).prop_map(Op::IdempotentProduce),
+        1 => Just(Op::ListOffsets),
         1 => Just(Op::Fetch),
-        1 => Just(Op::Trim),
-        3 => (0_i64..9).prop_map(Op::Commit),
-        2 => Just(Op::Committed),
-        1 => Just(Op::Uncommit),
-        1 => Just(Op::Forget),
-        1 => Just(Op::Groups),
-        1 => (1_u32..9).prop_map(Op::Set),
-        1 => Just(Op::Shown),
+        1 => Just(Op::DeleteRecords),
+        3 => (0_i64..9).prop_map(Op::OffsetCommit),
+        2 => Just(Op::OffsetFetch),
+        1 => Just(Op::OffsetDelete),
+        1 => Just(Op::DeleteGroup),
+        1 => Just(Op::ListGroups),
+        1 => (1_u32..9).prop_map(Op::AlterConfigs),
+        1 => Just(Op::DescribeConfigs),
     ];
     proptest::collection::vec((op, 0_u8..2), 2..15)
 }
 
 impl Op {
-    fn ask(self, topic: &str, group: &str) -> Ask {
+    fn to_call(self, topic: &str, group: &str) -> Call {
         match self {
-            Self::Create(count) => create(topic, count),
-            Self::Delete => {
+            Self::CreateTopic(count) => create(topic, count),
+            Self::DeleteTopic => {
                 let request = DeleteTopicsRequest::default()
                     .with_topic_names(vec![ops::topic_name(topic)])
                     .with_timeout_ms(60_000);
-                ask(&request, 5, |r| r.responses[0].error_code)
+                call(&request, 5, |r| r.responses[0].error_code)
             }
-            Self::Grow(count) => {
+            Self::CreatePartitions(count) => {
                 let grown = CreatePartitionsTopic::default()
                     .with_name(ops::topic_name(topic))
                     .with_count(count)
@@ -147,52 +149,52 @@ impl Op {
                 let request = CreatePartitionsRequest::default()
                     .with_topics(vec![grown])
                     .with_timeout_ms(60_000);
-                ask(&request, 1, |r| r.results[0].error_code)
+                call(&request, 1, |r| r.results[0].error_code)
             }
-            Self::Describe => describe(topic),
+            Self::Metadata => describe(topic),
             Self::Produce => produce(topic, plain(1)),
-            Self::Sequence(sequence) => produce(topic, P(77, 0, sequence, 1).batch()),
-            Self::Ends => ends(topic),
+            Self::IdempotentProduce(sequence) => produce(topic, P(77, 0, sequence, 1).batch()),
+            Self::ListOffsets => list_offsets(topic),
             Self::Fetch => {
                 let request = fetch_request(topic, &[(0, 0)]);
-                ask(&request, 12, |r| {
+                call(&request, 12, |r| {
                     let seen = partitions(&r);
-                    let look = |p| {
+                    let summarize = |p| {
                         let bytes = records(p).len();
                         (p.error_code, p.high_watermark, p.log_start_offset, bytes)
                     };
-                    seen.iter().map(look).collect::<Vec<_>>()
+                    seen.iter().map(summarize).collect::<Vec<_>>()
                 })
             }
-            Self::Trim => trim(topic, &[0]),
-            Self::Commit(offset) => commit(group, topic, offset),
-            Self::Committed => committed(group, topic),
-            Self::Uncommit => {
+            Self::DeleteRecords => delete_records(topic, &[0]),
+            Self::OffsetCommit(offset) => commit(group, topic, offset),
+            Self::OffsetFetch => committed(group, topic),
+            Self::OffsetDelete => {
                 let partition = OffsetDeleteRequestPartition::default();
-                let of = OffsetDeleteRequestTopic::default()
+                let topic_request = OffsetDeleteRequestTopic::default()
                     .with_name(ops::topic_name(topic))
                     .with_partitions(vec![partition]);
                 let request = OffsetDeleteRequest::default()
                     .with_group_id(group_id(group))
-                    .with_topics(vec![of]);
-                ask(&request, 0, |r| {
+                    .with_topics(vec![topic_request]);
+                call(&request, 0, |r| {
                     let partitions = r.topics.into_iter().flat_map(|t| t.partitions);
                     let codes: Vec<i16> = partitions.map(|p| p.error_code).collect();
                     (r.error_code, codes)
                 })
             }
-            Self::Forget => {
+            Self::DeleteGroup => {
                 let request =
                     DeleteGroupsRequest::default().with_groups_names(vec![group_id(group)]);
-                ask(&request, 1, |r| r.results[0].error_code)
+                call(&request, 1, |r| r.results[0].error_code)
             }
-            Self::Groups => {
+            Self::ListGroups => {
                 let group = group.to_owned();
-                ask(&ListGroupsRequest::default(), 2, move |r| {
+                call(&ListGroupsRequest::default(), 2, move |r| {
                     r.groups.iter().any(|g| g.group_id.as_str() == group)
                 })
             }
-            Self::Set(hours) => {
+            Self::AlterConfigs(hours) => {
                 let ms = (u64::from(hours) * 3_600_000).to_string();
                 let entry = AlterableConfig::default()
                     .with_name(text("retention.ms"))
@@ -203,25 +205,25 @@ impl Op {
                     .with_configs(vec![entry]);
                 let request =
                     IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-                ask(&request, 1, |r| r.responses[0].error_code)
+                call(&request, 1, |r| r.responses[0].error_code)
             }
-            Self::Shown => {
+            Self::DescribeConfigs => {
                 let resource = DescribeConfigsResource::default()
                     .with_resource_type(2)
                     .with_resource_name(text(topic))
                     .with_configuration_keys(Some(vec![text("retention.ms")]));
                 let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-                ask(&request, 4, |r| {
-                    let of = &r.results[0];
-                    let values = of.configs.iter().map(|config| config.value.clone());
-                    (of.error_code, values.collect::<Vec<_>>())
+                call(&request, 4, |r| {
+                    let result = &r.results[0];
+                    let values = result.configs.iter().map(|config| config.value.clone());
+                    (result.error_code, values.collect::<Vec<_>>())
                 })
             }
         }
     }
 }
 
-fn create(topic: &str, count: i32) -> Ask {
+fn create(topic: &str, count: i32) -> Call {
     let topic = CreatableTopic::default()
         .with_name(ops::topic_name(topic))
         .with_num_partitions(count)
@@ -229,27 +231,30 @@ fn create(topic: &str, count: i32) -> Ask {
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(60_000);
-    ask(&request, 5, |r| r.topics[0].error_code)
+    call(&request, 5, |r| r.topics[0].error_code)
 }
 
-fn describe(topic: &str) -> Ask {
+fn describe(topic: &str) -> Call {
     let topic = MetadataRequestTopic::default().with_name(Some(ops::topic_name(topic)));
     let request = MetadataRequest::default()
         .with_topics(Some(vec![topic]))
         .with_allow_auto_topic_creation(false);
-    ask(&request, 12, |r| {
+    call(&request, 12, |r| {
         (r.topics[0].error_code, r.topics[0].partitions.len())
     })
 }
 
-fn produce(topic: &str, batch: Bytes) -> Ask {
+fn produce(topic: &str, batch: Bytes) -> Call {
     let request = produce_request(topic, &[(0, Some(batch))]).with_timeout_ms(60_000);
-    ask(&request, 9, |r| {
-        (answers(&r)[0].error_code, answers(&r)[0].base_offset)
+    call(&request, 9, |r| {
+        (
+            partition_responses(&r)[0].error_code,
+            partition_responses(&r)[0].base_offset,
+        )
     })
 }
 
-fn ends(topic: &str) -> Ask {
+fn list_offsets(topic: &str) -> Call {
     let partition = |timestamp| {
         ListOffsetsPartition::default()
             .with_partition_index(i32::from(timestamp != ops::LATEST))
@@ -262,7 +267,7 @@ fn ends(topic: &str) -> Ask {
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_topics(vec![topic]);
-    ask(&request, 5, |r| {
+    call(&request, 5, |r| {
         let partitions = r.topics.into_iter().flat_map(|topic| topic.partitions);
         let ends = partitions.map(|p| (p.error_code, p.offset));
         ends.collect::<Vec<_>>()
@@ -270,7 +275,7 @@ fn ends(topic: &str) -> Ask {
 }
 
 /// Deletes the records below the high watermarks.
-fn trim(topic: &str, indices: &[i32]) -> Ask {
+fn delete_records(topic: &str, indices: &[i32]) -> Call {
     let partitions = indices.iter().map(|index| {
         DeleteRecordsPartition::default()
             .with_partition_index(*index)
@@ -282,7 +287,7 @@ fn trim(topic: &str, indices: &[i32]) -> Ask {
     let request = DeleteRecordsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(60_000);
-    ask(&request, 2, |r| {
+    call(&request, 2, |r| {
         let partitions = r.topics.into_iter().flat_map(|topic| topic.partitions);
         let mut lows: Vec<_> = partitions
             .map(|p| (p.partition_index, p.error_code, p.low_watermark))
@@ -292,7 +297,7 @@ fn trim(topic: &str, indices: &[i32]) -> Ask {
     })
 }
 
-fn commit(group: &str, topic: &str, offset: i64) -> Ask {
+fn commit(group: &str, topic: &str, offset: i64) -> Call {
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
     let topic = OffsetCommitRequestTopic::default()
         .with_name(ops::topic_name(topic))
@@ -301,45 +306,45 @@ fn commit(group: &str, topic: &str, offset: i64) -> Ask {
         .with_group_id(group_id(group))
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
-    ask(&request, 7, |r| r.topics[0].partitions[0].error_code)
+    call(&request, 7, |r| r.topics[0].partitions[0].error_code)
 }
 
-fn committed(group: &str, topic: &str) -> Ask {
+fn committed(group: &str, topic: &str) -> Call {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(ops::topic_name(topic))
         .with_partition_indexes(vec![0]);
     let request = OffsetFetchRequest::default()
         .with_group_id(group_id(group))
         .with_topics(Some(vec![topic]));
-    ask(&request, 5, |r| {
+    call(&request, 5, |r| {
         let partition = &r.topics[0].partitions[0];
         (partition.committed_offset, partition.error_code)
     })
 }
 
 #[tokio::test]
-async fn random_requests_at_once_are_answered_as_one_by_one() {
+async fn pipelined_requests_get_the_same_responses_as_sequential_ones() {
     // Kafka creates topics some time after it responds.
     if skipped_on_kafka() {
         return;
     }
     let (fast, slow) = (Target::start(&[]), Target::start(&[]));
-    let connect = async |target: &Target| target.connect().await.with_patience(PATIENCE);
+    let connect = async |target: &Target| target.connect().await.with_timeout(TIMEOUT);
     let (mut fast, mut slow) = (connect(&fast).await, connect(&slow).await);
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &[7; 32]);
     let mut runner = TestRunner::new_with_rng(Config::default(), rng);
     for case in 0..64_usize {
         let steps = steps().new_tree(&mut runner).unwrap().current();
-        let asks = || -> Vec<Ask> {
-            let of = |which: &str, n: u8| format!("order-{case}-{which}-{n}");
-            let first = (0..2).map(|n| create(&of("topic", n), 2));
+        let calls = || -> Vec<Call> {
+            let name = |which: &str, n: u8| format!("order-{case}-{which}-{n}");
+            let first = (0..2).map(|n| create(&name("topic", n), 2));
             let steps = steps
                 .iter()
-                .map(|(op, n)| op.ask(&of("topic", *n), &of("group", *n)));
+                .map(|(op, n)| op.to_call(&name("topic", *n), &name("group", *n)));
             first.take(case % 3).chain(steps).collect()
         };
-        let expected = one_by_one(&mut slow, &asks()).await;
-        let got = at_once(&mut fast, &asks()).await;
+        let expected = sequential(&mut slow, &calls()).await;
+        let got = pipelined(&mut fast, &calls()).await;
         assert_eq!(got, expected, "{case}: {steps:?}");
     }
 }
@@ -348,15 +353,15 @@ async fn random_requests_at_once_are_answered_as_one_by_one() {
 /// wake-up there is rare, and needs threads that compete for the cores.
 #[test]
 #[ignore = "stage stores: takes two minutes"]
-fn a_request_never_misses_the_end_of_the_one_before_it() {
+fn request_waiting_for_its_predecessor_never_misses_the_wakeup() {
     let race = async || {
         let target = Target::start(&[("store", "memory:")]);
         let mut client = target.with_topic("order-race", 1).await;
         let pair = |_| [produce("order-race", plain(1)), describe("order-race")];
-        let asked: Vec<_> = (0..250).flat_map(pair).collect();
+        let calls: Vec<_> = (0..250).flat_map(pair).collect();
         for round in 1..=200 {
-            let said = at_once(&mut client, &asked).await;
-            assert_eq!(said[498], format!("(0, {})", round * 250 - 1));
+            let responses = pipelined(&mut client, &calls).await;
+            assert_eq!(responses[498], format!("(0, {})", round * 250 - 1));
         }
     };
     std::thread::scope(|scope| {
@@ -367,20 +372,20 @@ fn a_request_never_misses_the_end_of_the_one_before_it() {
 }
 
 #[tokio::test]
-async fn offsets_are_seen_behind_the_commit_that_was_sent_before() {
+async fn offset_fetch_sees_an_earlier_pipelined_commit() {
     let target = Target::shared();
     target.with_topic("order-offsets", 1).await;
     let mut client = connect(&target, "order-offsets").await;
     for offset in 0..20 {
         let (group, topic) = ("order-offsets", "order-offsets");
         let both = [commit(group, topic, offset), committed(group, topic)];
-        let said = at_once(&mut client, &both).await;
-        assert_eq!(said, ["0".to_owned(), format!("({offset}, 0)")]);
+        let responses = pipelined(&mut client, &both).await;
+        assert_eq!(responses, ["0".to_owned(), format!("({offset}, 0)")]);
     }
 }
 
 #[tokio::test]
-async fn a_topic_is_there_behind_the_request_that_makes_it() {
+async fn requests_see_an_earlier_pipelined_create_topics() {
     if skipped_on_kafka() {
         return;
     }
@@ -392,18 +397,18 @@ async fn a_topic_is_there_behind_the_request_that_makes_it() {
             create(&topic, 2),
             describe(&topic),
             produce(&topic, plain(1)),
-            ends(&topic),
-            Op::Delete.ask(&topic, ""),
+            list_offsets(&topic),
+            Op::DeleteTopic.to_call(&topic, ""),
             describe(&topic),
         ];
-        let said = at_once(&mut client, &all).await;
+        let responses = pipelined(&mut client, &all).await;
         let expected = ["0", "(0, 2)", "(0, 0)", "[(0, 1), (0, 0)]", "0", "(3, 0)"];
-        assert_eq!(said, expected, "{n}");
+        assert_eq!(responses, expected, "{n}");
     }
 }
 
 #[tokio::test]
-async fn what_is_sent_behind_a_deletion_of_records_is_not_deleted() {
+async fn delete_records_spares_a_later_pipelined_produce() {
     let target = Target::shared();
     let mut client = target.with_topic("order-trim", 8).await;
     let all: Vec<(i32, Option<Bytes>)> = (0..8).map(|index| (index, Some(plain(1)))).collect();
@@ -411,45 +416,51 @@ async fn what_is_sent_behind_a_deletion_of_records_is_not_deleted() {
     client.call(&fill, 9).await.unwrap();
     let last = || {
         let request = produce_request("order-trim", &[(7, Some(plain(1)))]);
-        ask(&request, 9, |r| {
-            (answers(&r)[0].error_code, answers(&r)[0].base_offset)
+        call(&request, 9, |r| {
+            (
+                partition_responses(&r)[0].error_code,
+                partition_responses(&r)[0].base_offset,
+            )
         })
     };
     for round in 1..4 {
-        let both = [trim("order-trim", &[0, 1, 2, 3, 4, 5, 6, 7]), last()];
-        let said = at_once(&mut client, &both).await;
+        let both = [
+            delete_records("order-trim", &[0, 1, 2, 3, 4, 5, 6, 7]),
+            last(),
+        ];
+        let responses = pipelined(&mut client, &both).await;
         let lows: Vec<_> = (0..7)
             .map(|index| (index, 0, 1))
             .chain([(7, 0, round)])
             .collect();
-        assert_eq!(said[0], format!("{lows:?}"));
-        assert_eq!(said[1], format!("(0, {round})"));
+        assert_eq!(responses[0], format!("{lows:?}"));
+        assert_eq!(responses[1], format!("(0, {round})"));
         let starts = ops::list_offsets(&mut client, "order-trim", 8, ops::EARLIEST);
         assert_eq!(starts.await.unwrap()[7], i64::from(round));
     }
 }
 
 #[tokio::test]
-async fn what_a_poll_waits_for_is_not_sent_behind_it() {
+async fn long_poll_does_not_see_a_later_pipelined_produce() {
     let target = Target::shared();
     let mut client = target.with_topic("order-poll", 1).await;
     let poll = fetch_request("order-poll", &[(0, 0)]).with_max_wait_ms(500);
-    let poll = ask(&poll, 12, |r| {
+    let poll = call(&poll, 12, |r| {
         (partitions(&r)[0].high_watermark, r.error_code)
     });
     let both = [poll, produce("order-poll", plain(1))];
-    let said = at_once(&mut client, &both).await;
-    assert_eq!(said, ["(0, 0)", "(0, 0)"]);
+    let responses = pipelined(&mut client, &both).await;
+    assert_eq!(responses, ["(0, 0)", "(0, 0)"]);
 }
 
 #[tokio::test]
-async fn records_without_acknowledgement_are_seen_behind_it() {
+async fn list_offsets_sees_an_earlier_produce_with_acks_zero() {
     let target = Target::shared();
     let mut client = target.with_topic("order-silent", 1).await;
     for end in 1..=20 {
         let request = produce_request("order-silent", &[(0, Some(plain(1)))]);
         let silent = encode_request::<ProduceRequest>(&request.with_acks(0), 9, 0).unwrap();
         client.send_bytes(&silent).await.unwrap();
-        assert_eq!(end_of(&mut client, "order-silent").await, end);
+        assert_eq!(end_offset(&mut client, "order-silent").await, end);
     }
 }

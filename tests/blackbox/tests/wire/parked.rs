@@ -10,19 +10,19 @@ use kafka_protocol::messages::{DescribeGroupsRequest, FetchRequest, JoinGroupReq
 use crate::fsyncs::counter;
 use crate::groups::{connect, group_id};
 use crate::kit::{Target, on_kafka, plain, produce, skipped_on_kafka, text};
-use crate::passing::until;
+use crate::passing::wait_until;
 use crate::reading::{fetch_request, partitions};
 
 /// Bytes of requests in memory, as the gateway counts them.
-fn counted(target: &Target) -> u64 {
+fn request_bytes(target: &Target) -> u64 {
     counter(target, "fencepost_requests_in_memory_bytes ")
 }
 
 /// Waits until this many Fetch requests are pending and none of them holds request memory.
 async fn await_parked(target: &Target, fetches: usize) {
-    let said = format!("fencepost_requests_inflight{{api=\"Fetch\"}} {fetches}");
+    let metric = format!("fencepost_requests_inflight{{api=\"Fetch\"}} {fetches}");
     let parked = async {
-        while !target.admin("/metrics").body.contains(&said) || counted(target) > 0 {
+        while !target.admin("/metrics").body.contains(&metric) || request_bytes(target) > 0 {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -31,7 +31,7 @@ async fn await_parked(target: &Target, fetches: usize) {
         .unwrap();
 }
 
-fn joining(member: &str, metadata: usize) -> JoinGroupRequest {
+fn join_request(member: &str, metadata: usize) -> JoinGroupRequest {
     let protocol = JoinGroupRequestProtocol::default()
         .with_name(text("range"))
         .with_metadata(Bytes::from(vec![7; metadata]));
@@ -52,7 +52,7 @@ async fn members(client: &mut RawClient) -> usize {
 
 /// Members whose combined metadata exceeds `queued.max.request.bytes` join one generation.
 #[tokio::test]
-async fn more_members_wait_to_join_than_requests_fit_into_memory() {
+async fn pending_joins_may_exceed_the_request_memory_budget() {
     const MEMBERS: usize = 40;
     let limits = [
         ("queued.max.request.bytes", "1048576"),
@@ -60,14 +60,14 @@ async fn more_members_wait_to_join_than_requests_fit_into_memory() {
     ];
     let target = Target::start(&limits);
     let mut leader = connect(&target, "crowd").await;
-    leader = leader.with_patience(Duration::from_mins(2));
-    let first = leader.call(&joining("", 1000), 3).await.unwrap();
+    leader = leader.with_timeout(Duration::from_mins(2));
+    let first = leader.call(&join_request("", 1000), 3).await.unwrap();
     assert_eq!((first.error_code, first.generation_id), (0, 1));
     let mut waiting = Vec::new();
     for _ in 0..MEMBERS {
         let client = target.connect().await;
-        let mut client = client.with_patience(Duration::from_mins(2));
-        client.send(&joining("", 50_000), 3).await.unwrap();
+        let mut client = client.with_timeout(Duration::from_mins(2));
+        client.send(&join_request("", 50_000), 3).await.unwrap();
         waiting.push(client);
     }
     // The broker reads every request, although none has a response yet.
@@ -82,9 +82,9 @@ async fn more_members_wait_to_join_than_requests_fit_into_memory() {
         .unwrap();
     if !on_kafka() {
         // The last member may be visible before its request memory is released.
-        until("let go", || counted(&target) < 1 << 19).await;
+        wait_until("let go", || request_bytes(&target) < 1 << 19).await;
     }
-    let again = joining(&first.member_id, 1000);
+    let again = join_request(&first.member_id, 1000);
     let joined = leader.call(&again, 3).await.unwrap();
     assert_eq!((joined.error_code, joined.generation_id), (0, 2));
     assert_eq!(joined.members.len(), MEMBERS + 1);
@@ -92,12 +92,12 @@ async fn more_members_wait_to_join_than_requests_fit_into_memory() {
         let (_, joined) = client.receive::<JoinGroupRequest>(3).await.unwrap();
         assert_eq!((joined.error_code, joined.generation_id), (0, 2));
     }
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 /// Waiting consumers must leave the budget to producers.
 #[tokio::test]
-async fn readers_that_wait_hold_nothing_of_the_budget() {
+async fn waiting_fetches_hold_no_request_memory() {
     if skipped_on_kafka() {
         return;
     }
@@ -121,7 +121,7 @@ async fn readers_that_wait_hold_nothing_of_the_budget() {
 }
 
 #[tokio::test]
-async fn readers_of_many_partitions_hold_nothing_of_the_budget_either() {
+async fn waiting_fetches_of_many_partitions_hold_no_request_memory() {
     const READERS: usize = 20;
     const PARTITIONS: i32 = 200;
     if skipped_on_kafka() {
@@ -145,8 +145,8 @@ async fn readers_of_many_partitions_hold_nothing_of_the_budget_either() {
     assert_eq!(sent.unwrap().error_code, 0);
     for reader in &mut readers {
         let (_, response) = reader.receive::<FetchRequest>(12).await.unwrap();
-        let answers = partitions(&response);
-        let ends: Vec<i64> = answers.iter().map(|answer| answer.high_watermark).collect();
+        let results = partitions(&response);
+        let ends: Vec<i64> = results.iter().map(|result| result.high_watermark).collect();
         assert_eq!(ends.iter().sum::<i64>(), 1);
         assert_eq!(ends.last(), Some(&1));
     }

@@ -5,9 +5,11 @@ use blackbox::raw::{RawClient, ops};
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiVersionsRequest, ProduceRequest};
 
-use crate::kit::{P, Target, answers, codes, end_of, plain, produce, produce_request, serves};
+use crate::kit::{
+    P, Target, codes, end_offset, is_serving, partition_responses, plain, produce, produce_request,
+};
 
-async fn sends(client: &mut RawClient, topic: &str, producers: &[P]) -> Vec<i32> {
+async fn send_batches(client: &mut RawClient, topic: &str, producers: &[P]) -> Vec<i32> {
     let mut sent = Vec::new();
     for producer in producers {
         let request = produce_request(topic, &[(0, Some(producer.batch()))]);
@@ -17,33 +19,33 @@ async fn sends(client: &mut RawClient, topic: &str, producers: &[P]) -> Vec<i32>
 }
 
 /// Correlation ID, error code and base offset of the next response.
-async fn next(client: &mut RawClient) -> (i32, i16, i64) {
+async fn next_response(client: &mut RawClient) -> (i32, i16, i64) {
     let (id, response) = client.receive::<ProduceRequest>(9).await.unwrap();
-    let answer = &answers(&response)[0];
-    (id, answer.error_code, answer.base_offset)
+    let partition = &partition_responses(&response)[0];
+    (id, partition.error_code, partition.base_offset)
 }
 
 #[tokio::test]
-async fn five_in_flight_are_answered_in_order() {
+async fn five_in_flight_get_responses_in_order() {
     let target = Target::shared();
     let mut client = target.with_topic("five", 1).await;
     let producers: Vec<P> = (0..5).map(|i| P(7, 0, i * 2, 2)).collect();
-    let sent = sends(&mut client, "five", &producers).await;
+    let sent = send_batches(&mut client, "five", &producers).await;
     for (id, base) in sent.into_iter().zip([0, 2, 4, 6, 8]) {
-        assert_eq!(next(&mut client).await, (id, 0, base));
+        assert_eq!(next_response(&mut client).await, (id, 0, base));
     }
-    assert_eq!(end_of(&mut client, "five").await, 10);
+    assert_eq!(end_offset(&mut client, "five").await, 10);
 }
 
 #[tokio::test]
-async fn a_gap_in_flight_fails_what_lies_behind_it() {
+async fn sequence_gap_fails_later_in_flight_batches() {
     let target = Target::shared();
     let mut client = target.with_topic("gap", 1).await;
     let producers = [0, 2, 3, 1, 2].map(|sequence| P(7, 0, sequence, 1));
-    sends(&mut client, "gap", &producers).await;
+    send_batches(&mut client, "gap", &producers).await;
     let mut got = Vec::new();
     for _ in producers {
-        let (_, code, base) = next(&mut client).await;
+        let (_, code, base) = next_response(&mut client).await;
         got.push((code, base));
     }
     assert_eq!(got, [(0, 0), (45, -1), (45, -1), (0, 1), (0, 2)]);
@@ -67,31 +69,31 @@ async fn requests_of_all_kinds_keep_their_order() {
 }
 
 #[tokio::test]
-async fn i38_a_duplicate_on_another_connection_is_stored_once() {
+async fn duplicate_on_another_connection_is_stored_once() {
     let target = Target::shared();
     let mut one = target.with_topic("two-connections", 1).await;
     let mut two = target.connect().await;
     // Both in flight at the same time, over and over.
     for round in 0..50 {
         let batch = [P(7, 0, round, 1)];
-        sends(&mut one, "two-connections", &batch).await;
-        sends(&mut two, "two-connections", &batch).await;
-        let (_, code, base) = next(&mut one).await;
+        send_batches(&mut one, "two-connections", &batch).await;
+        send_batches(&mut two, "two-connections", &batch).await;
+        let (_, code, base) = next_response(&mut one).await;
         assert_eq!((code, base), (0, i64::from(round)));
-        let (_, code, base) = next(&mut two).await;
+        let (_, code, base) = next_response(&mut two).await;
         assert_eq!((code, base), (0, i64::from(round)));
     }
-    assert_eq!(end_of(&mut one, "two-connections").await, 50);
+    assert_eq!(end_offset(&mut one, "two-connections").await, 50);
 }
 
 #[tokio::test]
-async fn a_lost_connection_cancels_nothing_that_was_ordered() {
+async fn disconnect_does_not_cancel_queued_batches() {
     let target = Target::shared();
     let mut client = target.with_topic("lost", 1).await;
     let mut doomed = target.connect().await;
-    sends(&mut doomed, "lost", &[P(7, 0, 0, 1), P(7, 0, 1, 1)]).await;
+    send_batches(&mut doomed, "lost", &[P(7, 0, 0, 1), P(7, 0, 1, 1)]).await;
     // Wait only for the first response. The second batch may or may not have been queued.
-    assert_eq!(next(&mut doomed).await.1, 0);
+    assert_eq!(next_response(&mut doomed).await.1, 0);
     drop(doomed);
     assert_eq!(
         produce(&mut client, "lost", P(7, 0, 0, 1).batch()).await,
@@ -101,7 +103,7 @@ async fn a_lost_connection_cancels_nothing_that_was_ordered() {
         produce(&mut client, "lost", P(7, 0, 1, 1).batch()).await,
         (0, 1)
     );
-    assert_eq!(end_of(&mut client, "lost").await, 2);
+    assert_eq!(end_offset(&mut client, "lost").await, 2);
 }
 
 /// One record of 960 KiB.
@@ -130,7 +132,7 @@ async fn flood(target: &Target, topic: &str, acks: i16) {
                 return;
             }
             for _ in 0..5 {
-                assert_eq!(next(&mut client).await.1, 0);
+                assert_eq!(next_response(&mut client).await.1, 0);
             }
         }));
     }
@@ -140,17 +142,17 @@ async fn flood(target: &Target, topic: &str, acks: i16) {
 }
 
 #[tokio::test]
-async fn more_in_flight_than_is_admitted_waits_and_is_not_refused() {
+async fn overload_applies_backpressure_without_errors() {
     let target = Target::start(&[]);
     let mut client = target.with_topic("flood", 1).await;
     flood(&target, "flood", -1).await;
-    assert_eq!(end_of(&mut client, "flood").await, 100);
+    assert_eq!(end_offset(&mut client, "flood").await, 100);
     flood(&target, "flood", -1).await;
-    assert_eq!(end_of(&mut client, "flood").await, 100, "duplicates");
+    assert_eq!(end_offset(&mut client, "flood").await, 100, "duplicates");
 }
 
 #[tokio::test]
-async fn more_without_acknowledgement_than_is_admitted_loses_nothing() {
+async fn overload_with_acks_zero_loses_nothing() {
     let target = Target::start(&[]);
     let mut client = target.with_topic("silent-flood", 1).await;
     flood(&target, "silent-flood", 0).await;
@@ -160,7 +162,7 @@ async fn more_without_acknowledgement_than_is_admitted_loses_nothing() {
 }
 
 #[tokio::test]
-async fn acks_zero_is_never_answered() {
+async fn acks_zero_gets_no_response() {
     let target = Target::shared();
     let mut client = target.with_topic("silent", 1).await;
     let request = produce_request("silent", &[(0, Some(plain(3)))]).with_acks(0);
@@ -171,7 +173,7 @@ async fn acks_zero_is_never_answered() {
     let acknowledged = produce_request("silent", &[(0, Some(plain(1)))]);
     let response = client.call(&acknowledged, 9).await.unwrap();
     assert_eq!(codes(&response), [0]);
-    assert_eq!(answers(&response)[0].base_offset, 3);
+    assert_eq!(partition_responses(&response)[0].base_offset, 3);
 }
 
 #[tokio::test]
@@ -195,11 +197,11 @@ async fn an_error_with_acks_zero_closes_the_connection() {
     let mut client = target.connect().await;
     let request = produce_request("silent-error", &[(0, Some(P(8, 3, 0, 1).batch()))]);
     assert_eq!(codes(&client.call(&request, 9).await.unwrap()), [0]);
-    for refused in [P(8, 3, 5, 1), P(8, 2, 0, 1)] {
+    for rejected in [P(8, 3, 5, 1), P(8, 2, 0, 1)] {
         let mut client = target.connect().await;
-        let request = produce_request("silent-error", &[(0, Some(refused.batch()))]);
+        let request = produce_request("silent-error", &[(0, Some(rejected.batch()))]);
         client.send(&request.with_acks(0), 9).await.unwrap();
         assert!(client.receive_frame().await.unwrap().is_none());
     }
-    assert!(serves(&target).await);
+    assert!(is_serving(&target).await);
 }

@@ -13,7 +13,7 @@ use crate::reading::{fetch_request, partitions, records};
 /// Far longer than a test.
 const WAIT_MS: i32 = 600_000;
 /// Client-side timeout.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Starts a long poll of partitions 0 and 1 from offset 0. Versions up to 12 use the topic name.
 async fn poll(client: &mut RawClient, topic: &str, version: i16) {
@@ -24,19 +24,19 @@ async fn poll(client: &mut RawClient, topic: &str, version: i16) {
     assert!(client.is_silent_for(Duration::from_millis(200)).await);
 }
 
-async fn answer(client: &mut RawClient, version: i16) -> FetchResponse {
+async fn receive(client: &mut RawClient, version: i16) -> FetchResponse {
     client.receive::<FetchRequest>(version).await.unwrap().1
 }
 
 #[tokio::test]
-async fn a_long_poll_ends_with_its_topic() {
+async fn topic_deletion_ends_a_long_poll() {
     let target = Target::shared();
     for (topic, version) in [("poll-gone-12", 12), ("poll-gone-16", 16)] {
         let mut client = target.with_topic(topic, 2).await;
-        let mut reader = target.connect().await.with_patience(PATIENCE);
+        let mut reader = target.connect().await.with_timeout(TIMEOUT);
         poll(&mut reader, topic, version).await;
         ops::delete_topic(&mut client, topic).await.unwrap();
-        let response = answer(&mut reader, version).await;
+        let response = receive(&mut reader, version).await;
         let codes: Vec<i16> = partitions(&response).iter().map(|p| p.error_code).collect();
         assert!(codes.contains(&3), "v{version}: {codes:?}");
         for partition in partitions(&response) {
@@ -46,7 +46,7 @@ async fn a_long_poll_ends_with_its_topic() {
 }
 
 /// Bytes read from journal files so far.
-fn read(target: &Target) -> usize {
+fn journal_bytes_read(target: &Target) -> usize {
     if on_kafka() {
         return 0;
     }
@@ -57,9 +57,9 @@ fn read(target: &Target) -> usize {
 }
 
 #[tokio::test]
-async fn a_long_poll_reads_when_there_is_enough() {
+async fn long_poll_reads_only_once_min_bytes_are_available() {
     const BATCHES: usize = 40;
-    let target = Target::alone();
+    let target = Target::exclusive();
     let mut spec = P(-1, -1, -1, 0).spec();
     spec.records = vec![Record::value(vec![b'x'; 10_000])];
     let batch = spec.build();
@@ -67,8 +67,8 @@ async fn a_long_poll_reads_when_there_is_enough() {
     for level in [0, 1] {
         let topic = format!("poll-much-{level}");
         let mut client = target.with_topic(&topic, 3).await;
-        let mut reader = target.connect().await.with_patience(PATIENCE);
-        let before = read(&target);
+        let mut reader = target.connect().await.with_timeout(TIMEOUT);
+        let before = journal_bytes_read(&target);
         let request = fetch_request(&topic, &[(0, 0), (1, 0), (2, 0)])
             .with_isolation_level(level)
             .with_max_wait_ms(WAIT_MS)
@@ -81,11 +81,11 @@ async fn a_long_poll_reads_when_there_is_enough() {
                 assert!(reader.is_silent_for(Duration::from_millis(1)).await);
             }
         }
-        let answers = partitions(&answer(&mut reader, 12).await);
-        let bytes = answers.iter().map(|answer| records(answer).len());
+        let results = partitions(&receive(&mut reader, 12).await);
+        let bytes = results.iter().map(|result| records(result).len());
         assert_eq!(bytes.sum::<usize>(), all);
         // Each batch is read once, or twice if it was appended before the poll began.
-        let bytes = read(&target) - before;
+        let bytes = journal_bytes_read(&target) - before;
         assert!(bytes < 3 * all, "level {level}: {bytes} of {all}");
     }
 }

@@ -55,13 +55,13 @@ pub(crate) fn records(partition: &PartitionData) -> Bytes {
 pub(crate) async fn fetch_batch(client: &mut RawClient, topic: &str, offset: i64) -> Bytes {
     let request = fetch_request(topic, &[(0, offset)]);
     let response = client.call(&request, VERSION).await.unwrap();
-    let answer = &partitions(&response)[0];
-    assert_eq!(answer.error_code, 0);
-    records(answer)
+    let result = &partitions(&response)[0];
+    assert_eq!(result.error_code, 0);
+    records(result)
 }
 
 /// A topic with ten records in partition 0, in batches of three, three and four.
-async fn ten(target: &Target, topic: &str) -> RawClient {
+async fn topic_with_ten_records(target: &Target, topic: &str) -> RawClient {
     let mut client = target.with_topic(topic, 2).await;
     for (sequence, count) in [(0, 3), (3, 3), (6, 4)] {
         let (code, _) = produce(&mut client, topic, P(7, 0, sequence, count).batch()).await;
@@ -71,9 +71,9 @@ async fn ten(target: &Target, topic: &str) -> RawClient {
 }
 
 #[tokio::test]
-async fn what_was_sent_comes_back_byte_for_byte() {
+async fn fetch_returns_the_produced_bytes() {
     let target = Target::shared();
-    let mut client = ten(&target, "bytes").await;
+    let mut client = topic_with_ten_records(&target, "bytes").await;
     let all = fetch_batch(&mut client, "bytes", 0).await;
     let mut rest = &all[..];
     for (base, producer) in [
@@ -82,12 +82,12 @@ async fn what_was_sent_comes_back_byte_for_byte() {
         (6, P(7, 0, 6, 4)),
     ] {
         let sent = producer.batch();
-        let (stored, behind) = rest.split_at(sent.len());
+        let (stored, tail) = rest.split_at(sent.len());
         assert_eq!(stored[..8], base.to_be_bytes());
         // The broker sets the base offset and leader epoch, which the CRC does not cover.
         assert_eq!(stored[8..12], sent[8..12]);
         assert_eq!(stored[16..], sent[16..]);
-        rest = behind;
+        rest = tail;
     }
     assert!(rest.is_empty());
     // A fetch from the middle of a batch returns the whole batch.
@@ -97,31 +97,31 @@ async fn what_was_sent_comes_back_byte_for_byte() {
 }
 
 #[tokio::test]
-async fn r10_offsets_out_of_range() {
+async fn fetch_outside_the_log_returns_offset_out_of_range() {
     let target = Target::shared();
-    let mut client = ten(&target, "range").await;
+    let mut client = topic_with_ten_records(&target, "range").await;
     for offset in [11, 1_000_000, i64::MAX, -1, -5] {
         let request = fetch_request("range", &[(0, offset)]);
         let response = client.call(&request, VERSION).await.unwrap();
-        let answer = &partitions(&response)[0];
-        assert_eq!(answer.error_code, 1, "{offset}");
+        let result = &partitions(&response)[0];
+        assert_eq!(result.error_code, 1, "{offset}");
         let bounds = (
-            answer.high_watermark,
-            answer.last_stable_offset,
-            answer.log_start_offset,
+            result.high_watermark,
+            result.last_stable_offset,
+            result.log_start_offset,
         );
         assert_eq!(bounds, (-1, -1, -1), "{offset}");
-        assert!(records(answer).is_empty());
+        assert!(records(result).is_empty());
     }
     let request = fetch_request("range", &[(0, 10)]).with_max_wait_ms(100);
     let response = client.call(&request, VERSION).await.unwrap();
-    let answer = &partitions(&response)[0];
-    assert_eq!((answer.error_code, answer.high_watermark), (0, 10));
+    let result = &partitions(&response)[0];
+    assert_eq!((result.error_code, result.high_watermark), (0, 10));
     assert_eq!(
-        (answer.last_stable_offset, answer.log_start_offset),
+        (result.last_stable_offset, result.log_start_offset),
         (10, 0)
     );
-    assert!(records(answer).is_empty());
+    assert!(records(result).is_empty());
 }
 
 #[tokio::test]
@@ -151,23 +151,23 @@ async fn unknown_topics_and_partitions() {
 }
 
 #[tokio::test]
-async fn isolation_decides_what_is_said_of_aborted_transactions() {
+async fn aborted_transactions_is_set_only_for_read_committed() {
     let target = Target::shared();
-    let mut client = ten(&target, "isolation").await;
+    let mut client = topic_with_ten_records(&target, "isolation").await;
     for (level, aborted) in [(0, None), (1, Some(vec![]))] {
         let request = fetch_request("isolation", &[(0, 0)]).with_isolation_level(level);
         let response = client.call(&request, VERSION).await.unwrap();
-        let answer = &partitions(&response)[0];
-        assert_eq!(answer.aborted_transactions, aborted, "level {level}");
-        assert_eq!((answer.high_watermark, answer.last_stable_offset), (10, 10));
-        assert!(!records(answer).is_empty());
+        let result = &partitions(&response)[0];
+        assert_eq!(result.aborted_transactions, aborted, "level {level}");
+        assert_eq!((result.high_watermark, result.last_stable_offset), (10, 10));
+        assert!(!records(result).is_empty());
     }
 }
 
 #[tokio::test]
-async fn r12_a_long_poll_ends_with_the_data_it_waits_for() {
+async fn long_poll_returns_when_records_arrive() {
     let target = Target::shared();
-    let mut reader = ten(&target, "poll").await;
+    let mut reader = topic_with_ten_records(&target, "poll").await;
     let mut writer = target.connect().await;
     for level in [0, 1] {
         let end = 10 + i64::from(level);
@@ -183,17 +183,17 @@ async fn r12_a_long_poll_ends_with_the_data_it_waits_for() {
             "level {level}"
         );
         let (_, response) = reader.receive::<FetchRequest>(VERSION).await.unwrap();
-        let answers = partitions(&response);
-        let with_data = answers.iter().find(|p| p.partition_index == 0).unwrap();
+        let results = partitions(&response);
+        let with_data = results.iter().find(|p| p.partition_index == 0).unwrap();
         assert_eq!(records(with_data)[..8], end.to_be_bytes());
         assert_eq!(with_data.high_watermark, end + 1);
     }
 }
 
 #[tokio::test]
-async fn a_long_poll_is_not_held_by_an_error() {
+async fn partition_error_ends_a_long_poll_immediately() {
     let target = Target::shared();
-    let mut client = ten(&target, "poll-error").await;
+    let mut client = topic_with_ten_records(&target, "poll-error").await;
     let request = fetch_request("poll-error", &[(0, 10), (1, 7)]).with_max_wait_ms(600_000);
     let response = client.call(&request, VERSION).await.unwrap();
     let mut codes: Vec<i16> = partitions(&response).iter().map(|p| p.error_code).collect();
@@ -207,7 +207,7 @@ async fn a_long_poll_is_not_held_by_an_error() {
 }
 
 #[tokio::test]
-async fn r13_the_first_batch_is_returned_above_every_limit() {
+async fn first_batch_is_returned_even_above_the_byte_limits() {
     let target = Target::shared();
     let mut client = target.with_topic("large", 2).await;
     let mut spec = P(-1, -1, -1, 0).spec();
@@ -246,7 +246,11 @@ pub(crate) async fn leader_epoch(client: &mut RawClient, topic: &str) -> i32 {
 }
 
 /// Error codes of a Fetch and a ListOffsets with `epoch` as the current leader epoch.
-pub(crate) async fn with_epoch(client: &mut RawClient, topic: &str, epoch: i32) -> (i16, i16) {
+pub(crate) async fn codes_for_leader_epoch(
+    client: &mut RawClient,
+    topic: &str,
+    epoch: i32,
+) -> (i16, i16) {
     let mut request = fetch_request(topic, &[(0, 0)]);
     request.topics[0].partitions[0].current_leader_epoch = epoch;
     let fetched = client.call(&request, VERSION).await.unwrap();
@@ -260,19 +264,28 @@ pub(crate) async fn with_epoch(client: &mut RawClient, topic: &str, epoch: i32) 
 }
 
 #[tokio::test]
-async fn r15_leader_epochs() {
+async fn current_leader_epoch_is_validated() {
     let target = Target::shared();
-    let mut client = ten(&target, "epochs-r15").await;
+    let mut client = topic_with_ten_records(&target, "epochs-r15").await;
     let epoch = leader_epoch(&mut client, "epochs-r15").await;
     assert!(epoch >= 0);
-    assert_eq!(with_epoch(&mut client, "epochs-r15", epoch).await, (0, 0));
     assert_eq!(
-        with_epoch(&mut client, "epochs-r15", epoch + 1).await,
+        codes_for_leader_epoch(&mut client, "epochs-r15", epoch).await,
+        (0, 0)
+    );
+    assert_eq!(
+        codes_for_leader_epoch(&mut client, "epochs-r15", epoch + 1).await,
         (75, 75)
     );
-    assert_eq!(with_epoch(&mut client, "epochs-r15", -1).await, (0, 0));
+    assert_eq!(
+        codes_for_leader_epoch(&mut client, "epochs-r15", -1).await,
+        (0, 0)
+    );
     // Fetch treats any negative epoch as absent, but ListOffsets only -1.
-    assert_eq!(with_epoch(&mut client, "epochs-r15", -2).await, (0, 74));
+    assert_eq!(
+        codes_for_leader_epoch(&mut client, "epochs-r15", -2).await,
+        (0, 74)
+    );
     // A stored batch records the leader epoch in which it was written.
     let stored = fetch_batch(&mut client, "epochs-r15", 0).await;
     assert_eq!(stored[12..16], epoch.to_be_bytes());
@@ -280,7 +293,7 @@ async fn r15_leader_epochs() {
 
 /// KIP-951: the response to a stale leader epoch names the current leader and its epoch.
 #[tokio::test]
-async fn r15_the_leader_is_named_to_who_knows_an_older_one() {
+async fn stale_leader_epoch_gets_the_current_leader() {
     if !on_kafka() {
         blackbox::skip("a restart keeps the leader epoch here; unit tests cover a new owner");
         return;
@@ -300,28 +313,28 @@ async fn r15_the_leader_is_named_to_who_knows_an_older_one() {
         request.topics[0].topic_id = id;
         request.topics[0].partitions[0].current_leader_epoch = epoch - 1;
         let response = client.call(&request, version).await.unwrap();
-        let mut answers: Vec<(i32, i16, i32, i32)> = Vec::new();
+        let mut results: Vec<(i32, i16, i32, i32)> = Vec::new();
         for partition in partitions(&response) {
             let leader = &partition.current_leader;
             let leader = (leader.leader_id.0, leader.leader_epoch);
-            answers.push((
+            results.push((
                 partition.partition_index,
                 partition.error_code,
                 leader.0,
                 leader.1,
             ));
         }
-        answers.sort_unstable();
+        results.sort_unstable();
         let nodes = response.node_endpoints.iter();
         let nodes: Vec<_> = nodes
             .map(|node| (node.node_id, node.host.clone(), node.port))
             .collect();
         if version < 16 {
-            assert_eq!(answers, [(0, 74, -1, -1), (1, 0, -1, -1)], "v{version}");
+            assert_eq!(results, [(0, 74, -1, -1), (1, 0, -1, -1)], "v{version}");
             assert!(nodes.is_empty(), "v{version}");
         } else {
             let named = (0, 74, broker.node_id.0, epoch);
-            assert_eq!(answers, [named, (1, 0, -1, -1)], "v{version}");
+            assert_eq!(results, [named, (1, 0, -1, -1)], "v{version}");
             let known = (broker.node_id, broker.host.clone(), broker.port);
             assert_eq!(nodes, [known], "v{version}");
         }
@@ -344,18 +357,18 @@ pub(crate) fn list_request(topic: &str, wanted: &[(i32, i64)]) -> ListOffsetsReq
 }
 
 #[tokio::test]
-async fn r07_r09_offsets_by_timestamp() {
+async fn list_offsets_by_timestamp() {
     let target = Target::shared();
     let mut client = target.with_topic("times", 1).await;
     let stamp = P(7, 0, 0, 1).spec().timestamp_ms;
-    for (sequence, late) in [(0, 0), (1, 1000), (2, 500)] {
+    for (sequence, time_delta) in [(0, 0), (1, 1000), (2, 500)] {
         let mut spec = P(7, 0, sequence, 1).spec();
-        spec.timestamp_ms += late;
+        spec.timestamp_ms += time_delta;
         let sent = produce(&mut client, "times", spec.build()).await;
         assert_eq!(sent, (0, i64::from(sequence)));
     }
     // Version and requested timestamp, then the expected error code, offset and timestamp.
-    for (version, asked, code, offset, timestamp) in [
+    for (version, query, code, offset, timestamp) in [
         (1, -1, 0, 3, -1),
         (10, -1, 0, 3, -1),
         (1, -2, 0, 0, -1),
@@ -372,13 +385,13 @@ async fn r07_r09_offsets_by_timestamp() {
         (7, stamp + 1, 0, 1, stamp + 1000),
         (7, stamp + 1001, 0, -1, -1),
     ] {
-        let request = list_request("times", &[(0, asked)]);
+        let request = list_request("times", &[(0, query)]);
         let response = client.call(&request, version).await.unwrap();
         let got = &response.topics[0].partitions[0];
         assert_eq!(
             (got.error_code, got.offset, got.timestamp),
             (code, offset, timestamp),
-            "v{version} {asked}"
+            "v{version} {query}"
         );
     }
     for isolation in [0, 1] {
@@ -389,12 +402,12 @@ async fn r07_r09_offsets_by_timestamp() {
 }
 
 #[tokio::test]
-async fn r07_r10_of_a_log_that_begins_later() {
+async fn fetch_and_list_offsets_respect_the_log_start_offset() {
     let target = Target::shared();
-    let mut client = ten(&target, "later").await;
-    let deleted = crate::trimming::delete(&mut client, 2, "later", &[(0, 3)]).await;
+    let mut client = topic_with_ten_records(&target, "later").await;
+    let deleted = crate::trimming::delete_records(&mut client, 2, "later", &[(0, 3)]).await;
     assert_eq!(deleted, [(0, 0, 3)]);
-    for (version, asked, offset) in [
+    for (version, query, offset) in [
         (1, -2, 3),
         (10, -2, 3),
         (8, -4, 3),
@@ -402,13 +415,13 @@ async fn r07_r10_of_a_log_that_begins_later() {
         (9, -5, -1),
         (10, -1, 10),
     ] {
-        let request = list_request("later", &[(0, asked)]);
+        let request = list_request("later", &[(0, query)]);
         let response = client.call(&request, version).await.unwrap();
         let got = &response.topics[0].partitions[0];
         assert_eq!(
             (got.error_code, got.offset),
             (0, offset),
-            "v{version} {asked}"
+            "v{version} {query}"
         );
     }
     for (offset, code) in [(2, 1), (0, 1), (3, 0)] {
@@ -422,16 +435,16 @@ async fn r07_r10_of_a_log_that_begins_later() {
     frame[6..8].copy_from_slice(&11_i16.to_be_bytes());
     let mut other = target.connect().await;
     other.send_bytes(&frame).await.unwrap();
-    let answer = other.receive_frame().await.unwrap().map(|frame| {
-        let (_, answer) = decode_response::<ListOffsetsRequest>(frame, 10).unwrap();
-        let got = &answer.topics[0].partitions[0];
+    let result = other.receive_frame().await.unwrap().map(|frame| {
+        let (_, result) = decode_response::<ListOffsetsRequest>(frame, 10).unwrap();
+        let got = &result.topics[0].partitions[0];
         (got.error_code, got.offset)
     });
-    assert_eq!(answer, differs("newer-schemas", Some((0, -1)), None));
+    assert_eq!(result, differs("newer-schemas", Some((0, -1)), None));
 }
 
 #[tokio::test]
-async fn r09_a_partition_asked_for_twice() {
+async fn list_offsets_rejects_a_duplicate_partition() {
     let target = Target::shared();
     let mut client = target.with_topic("list-twice", 2).await;
     let request = list_request("list-twice", &[(0, -1), (1, -1), (0, -2)]);
@@ -453,7 +466,7 @@ async fn r09_a_partition_asked_for_twice() {
 #[tokio::test]
 async fn negative_byte_limits() {
     let target = Target::shared();
-    let mut client = ten(&target, "negative-limits").await;
+    let mut client = topic_with_ten_records(&target, "negative-limits").await;
     let mut partition = fetch_request("negative-limits", &[(0, 0)]);
     partition.topics[0].partitions[0].partition_max_bytes = -1;
     let whole = fetch_request("negative-limits", &[(0, 0)]).with_max_bytes(-1);

@@ -10,9 +10,10 @@ use kafka_protocol::messages::{
 
 use crate::idempotence::patched;
 use crate::kit::{
-    P, Target, answers, codes, differs, plain, produce, produce_request, skipped_on_kafka, text,
+    P, Target, codes, differs, partition_responses, plain, produce, produce_request,
+    skipped_on_kafka, text,
 };
-use crate::malformed::bounded;
+use crate::malformed::assert_bounded;
 use crate::reading::list_request;
 
 /// Kafka's error codes for partitions 0 and 1, or `None` if it never responds.
@@ -55,7 +56,7 @@ impl Row {
 }
 
 /// Overwrites bytes of a batch without recomputing its length or CRC.
-fn raw(batch: &Bytes, at: usize, with: &[u8]) -> Bytes {
+fn patched_unsealed(batch: &Bytes, at: usize, with: &[u8]) -> Bytes {
     let mut bytes = BytesMut::from(&batch[..]);
     bytes[at..at + with.len()].copy_from_slice(with);
     bytes.freeze()
@@ -67,14 +68,14 @@ fn record(attributes: u8, offset_delta: i64, key: i64, headers: &[u8]) -> Vec<u8
 }
 
 pub(crate) fn record_at(
-    late: i64,
+    time_delta: i64,
     attributes: u8,
     offset_delta: i64,
     key: i64,
     headers: &[u8],
 ) -> Vec<u8> {
     let mut body = BytesMut::from(&[attributes][..]);
-    put_varint(&mut body, late);
+    put_varint(&mut body, time_delta);
     put_varint(&mut body, offset_delta);
     put_varint(&mut body, key);
     put_varint(&mut body, 1);
@@ -126,7 +127,7 @@ pub(crate) fn gzip(content: &[u8]) -> Vec<u8> {
 
 fn lengths() -> Vec<Row> {
     let whole = plain(3);
-    let length = |value: i32| raw(&whole, 8, &value.to_be_bytes());
+    let length = |value: i32| patched_unsealed(&whole, 8, &value.to_be_bytes());
     let fragment = |more: &[u8]| [&whole[..], more].concat();
     let mut short = BytesMut::from(&whole[..60]);
     short[8..12].copy_from_slice(&48_i32.to_be_bytes());
@@ -154,11 +155,11 @@ fn lengths() -> Vec<Row> {
             .ours("impossible-batch-length", [87, 0]),
         row("length 48, 60 bytes", short.freeze(), 2),
         row("two batches", [&whole[..], &whole[..]].concat(), 87),
-        row("wrong CRC", raw(&whole, 17, &[1, 2, 3, 4]), 2),
-        row("magic 0", raw(&whole, 16, &[0]), 87),
-        row("magic 1", raw(&whole, 16, &[1]), 87),
-        row("magic 3", raw(&whole, 16, &[3]), 2).kafka([2, 2]),
-        row("magic -1", raw(&whole, 16, &[0xff]), 2).kafka([2, 2]),
+        row("wrong CRC", patched_unsealed(&whole, 17, &[1, 2, 3, 4]), 2),
+        row("magic 0", patched_unsealed(&whole, 16, &[0]), 87),
+        row("magic 1", patched_unsealed(&whole, 16, &[1]), 87),
+        row("magic 3", patched_unsealed(&whole, 16, &[3]), 2).kafka([2, 2]),
+        row("magic -1", patched_unsealed(&whole, 16, &[0xff]), 2).kafka([2, 2]),
     ];
     for len in [11, 16, 17, 60] {
         rows.push(row("part of a batch", whole.slice(..len), 87));
@@ -168,10 +169,10 @@ fn lengths() -> Vec<Row> {
 
 fn counts() -> Vec<Row> {
     let three = [good(0), good(1), good(2)].concat();
-    let behind = [&three[..], &[0]].concat();
+    let trailing = [&three[..], &[0]].concat();
     let mut rows = vec![
         row("three good ones", batch(3, &three), 0),
-        row("bytes after the last record", batch(3, &behind), 87),
+        row("bytes after the last record", batch(3, &trailing), 87),
         row("a record of length -3", batch(1, &[5]), 87),
         row("a record beyond the batch", batch(1, &[0x7e, 0, 0]), 87),
         row(
@@ -192,7 +193,7 @@ fn counts() -> Vec<Row> {
         ),
     ];
     for count in [0, -1, i32::MAX, 4, 2] {
-        let claimed = raw(&batch(3, &three), 57, &count.to_be_bytes());
+        let claimed = patched_unsealed(&batch(3, &three), 57, &count.to_be_bytes());
         rows.push(row(
             "a count that is not the offset range",
             patched(&claimed, 0, &[]),
@@ -280,9 +281,9 @@ fn request(topic: &str, row: &Row) -> ProduceRequest {
 
 /// Error codes by partition index. Kafka returns partitions in hash map order.
 fn by_index(response: &ProduceResponse) -> Vec<i16> {
-    let mut answers = answers(response);
-    answers.sort_unstable_by_key(|answer| answer.index);
-    answers.iter().map(|answer| answer.error_code).collect()
+    let mut results = partition_responses(response);
+    results.sort_unstable_by_key(|result| result.index);
+    results.iter().map(|result| result.error_code).collect()
 }
 
 async fn ends(client: &mut RawClient, topic: &str) -> Vec<i64> {
@@ -292,7 +293,7 @@ async fn ends(client: &mut RawClient, topic: &str) -> Vec<i64> {
 }
 
 async fn run(topic: &str, rows: &[Row]) {
-    let target = Target::alone();
+    let target = Target::exclusive();
     let mut client = target.with_topic(topic, 2).await;
     // FindCoordinator makes Kafka create its transaction topic.
     let coordinator = FindCoordinatorRequest::default()
@@ -333,7 +334,7 @@ async fn run(topic: &str, rows: &[Row]) {
         assert_eq!(end[0] > start[0], expected[0] == 0, "{name}: partition 0");
         assert_eq!(end[1] > start[1], expected[1] == 0, "{name}: partition 1");
     }
-    bounded(&target, before);
+    assert_bounded(&target, before);
 }
 
 #[tokio::test]
@@ -352,7 +353,7 @@ async fn record_contents() {
 }
 
 #[tokio::test]
-async fn a_wrong_count_of_compressed_records_is_found_unless_validate_is_header() {
+async fn wrong_compressed_count_is_rejected_unless_validate_is_header() {
     if skipped_on_kafka() {
         return;
     }
@@ -372,25 +373,25 @@ async fn a_wrong_count_of_compressed_records_is_found_unless_validate_is_header(
 }
 
 #[tokio::test]
-async fn times_inside_a_compressed_batch() {
+async fn list_offsets_finds_timestamps_inside_a_compressed_batch() {
     let target = Target::shared();
     let mut client = target.with_topic("packed-times", 1).await;
     let stamp = P(-1, -1, -1, 0).spec().timestamp_ms;
     let records = [(0, 0), (1000, 1), (500, 2)]
-        .map(|(late, offset_delta)| record_at(late, 0, offset_delta, -1, &[0]));
+        .map(|(time_delta, offset_delta)| record_at(time_delta, 0, offset_delta, -1, &[0]));
     let batch = compressed(1, 3, &gzip(&records.concat()));
     let batch = patched(&batch, 35, &(stamp + 1000).to_be_bytes());
     assert_eq!(produce(&mut client, "packed-times", batch).await, (0, 0));
-    for (asked, offset, timestamp) in [
+    for (query, offset, timestamp) in [
         (stamp, 0, stamp),
         (stamp + 1, 1, stamp + 1000),
         (stamp + 1001, -1, -1),
         (-3, 1, stamp + 1000),
     ] {
-        let request = list_request("packed-times", &[(0, asked)]);
+        let request = list_request("packed-times", &[(0, query)]);
         let response = client.call(&request, 7).await.unwrap();
         let got = &response.topics[0].partitions[0];
-        assert_eq!((got.offset, got.timestamp), (offset, timestamp), "{asked}");
+        assert_eq!((got.offset, got.timestamp), (offset, timestamp), "{query}");
     }
 }
 
@@ -400,7 +401,7 @@ async fn producer_fields() {
 }
 
 #[tokio::test]
-async fn the_frame_around_the_records() {
+async fn produce_with_invalid_topic_negative_timeout_or_no_data() {
     let target = Target::shared();
     let mut client = target.with_topic("around", 1).await;
     for topic in ["", "a/b", &"x".repeat(300)] {

@@ -21,24 +21,29 @@ use crate::reading::{fetch_request, partitions, records};
 const TIMES: usize = 60_000;
 
 /// The response body, without its correlation ID.
-async fn answer<R: Request>(client: &mut RawClient, request: &R, version: i16) -> Bytes {
+async fn response_body<R: Request>(client: &mut RawClient, request: &R, version: i16) -> Bytes {
     client.send(request, version).await.unwrap();
     client.receive_frame().await.unwrap().unwrap().slice(4..)
 }
 
 /// Asserts that an entry repeated `TIMES` times gets the same response as one, and returns it.
-async fn same<R: Request>(
+async fn assert_deduplicated<R: Request>(
     client: &mut RawClient,
     version: i16,
     request: impl Fn(usize) -> R,
 ) -> R::Response {
-    alike(client, version, request(1), request(TIMES)).await
+    assert_same_response(client, version, request(1), request(TIMES)).await
 }
 
 /// Asserts that both requests get the same response, and returns it.
-async fn alike<R: Request>(client: &mut RawClient, version: i16, once: R, often: R) -> R::Response {
-    let once = answer(client, &once, version).await;
-    let often = answer(client, &often, version).await;
+async fn assert_same_response<R: Request>(
+    client: &mut RawClient,
+    version: i16,
+    once: R,
+    often: R,
+) -> R::Response {
+    let once = response_body(client, &once, version).await;
+    let often = response_body(client, &often, version).await;
     assert_eq!(
         often.len(),
         once.len(),
@@ -59,7 +64,7 @@ async fn a_topic_is_described_once() {
         MetadataRequest::default().with_topics(Some(vec![topic; times]))
     };
     for version in [1, 12] {
-        let found = same(&mut client, version, by_name).await;
+        let found = assert_deduplicated(&mut client, version, by_name).await;
         assert_eq!(found.topics.len(), 1);
         assert_eq!(found.topics[0].error_code, 0);
         assert_eq!(found.topics[0].partitions.len(), 100);
@@ -71,7 +76,7 @@ async fn a_topic_is_described_once() {
             .with_topic_id(id);
         MetadataRequest::default().with_topics(Some(vec![topic; times]))
     };
-    let found = same(&mut client, 12, by_id).await;
+    let found = assert_deduplicated(&mut client, 12, by_id).await;
     assert_eq!(found.topics.len(), 1);
     assert_eq!(found.topics[0].partitions.len(), 100);
     let unknown = |times| {
@@ -80,13 +85,13 @@ async fn a_topic_is_described_once() {
             .with_topics(Some(vec![topic; times]))
             .with_allow_auto_topic_creation(false)
     };
-    let found = same(&mut client, 12, unknown).await;
+    let found = assert_deduplicated(&mut client, 12, unknown).await;
     let codes: Vec<i16> = found.topics.iter().map(|topic| topic.error_code).collect();
     assert_eq!(codes, [3]);
 }
 
 #[tokio::test]
-async fn a_partition_is_read_once_as_it_was_named_last() {
+async fn fetch_uses_the_last_entry_of_a_duplicate_partition() {
     let target = Target::shared();
     let mut client = target.with_topic("read-once", 1).await;
     for offset in 0..2 {
@@ -106,7 +111,7 @@ async fn a_partition_is_read_once_as_it_was_named_last() {
 
 /// Kafka returns one result per occurrence for these APIs.
 #[tokio::test]
-async fn what_kafka_repeats_is_described_once() {
+async fn describe_apis_deduplicate_their_entries() {
     if skipped_on_kafka() {
         return;
     }
@@ -125,7 +130,7 @@ async fn what_kafka_repeats_is_described_once() {
         let resource = resource("described-once", None);
         DescribeConfigsRequest::default().with_resources(vec![resource; times])
     };
-    let described = same(&mut client, 4, configs).await;
+    let described = assert_deduplicated(&mut client, 4, configs).await;
     assert_eq!(described.results.len(), 1);
     assert_eq!(described.results[0].error_code, 0);
     // The keys of all occurrences are merged.
@@ -149,7 +154,7 @@ async fn what_kafka_repeats_is_described_once() {
             .with_partition_indexes(vec![0; times]);
         DescribeProducersRequest::default().with_topics(vec![topic])
     };
-    let described = same(&mut client, 0, producers).await;
+    let described = assert_deduplicated(&mut client, 0, producers).await;
     assert_eq!(described.topics[0].partitions.len(), 1);
     let partition = &described.topics[0].partitions[0];
     assert_eq!(partition.error_code, 0);
@@ -162,7 +167,7 @@ async fn what_kafka_repeats_is_described_once() {
         let groups = vec![GroupId(text("nobody")); times];
         DescribeGroupsRequest::default().with_groups(groups)
     };
-    let described = same(&mut client, 6, groups).await;
+    let described = assert_deduplicated(&mut client, 6, groups).await;
     let codes: Vec<i16> = described.groups.iter().map(|g| g.error_code).collect();
     assert_eq!(codes, [69]);
 
@@ -170,7 +175,7 @@ async fn what_kafka_repeats_is_described_once() {
         let keys = vec![text("nobody"); times];
         FindCoordinatorRequest::default().with_coordinator_keys(keys)
     };
-    let found = same(&mut client, 4, keys).await;
+    let found = assert_deduplicated(&mut client, 4, keys).await;
     let codes: Vec<i16> = found.coordinators.iter().map(|c| c.error_code).collect();
     assert_eq!(codes, [0]);
 }
@@ -220,13 +225,13 @@ async fn a_topic_that_is_named_by_name_and_by_id_is_not_deleted() {
             .with_topics(topics)
             .with_timeout_ms(30_000);
         let response = client.call(&request, 6).await.unwrap();
-        let answers = response.responses.iter();
-        let mut got: Vec<_> = answers
+        let results = response.responses.iter();
+        let mut got: Vec<_> = results
             .map(|t| (t.name.is_some(), t.topic_id == id, t.error_code))
             .collect();
         got.sort_unstable();
-        let answered: Vec<i16> = got.iter().map(|(_, _, code)| *code).collect();
-        assert_eq!(answered, codes);
+        let actual: Vec<i16> = got.iter().map(|(_, _, code)| *code).collect();
+        assert_eq!(actual, codes);
         // The result has both the name and the ID.
         assert_eq!(got.last(), Some(&(true, true, 42)));
     }
@@ -237,14 +242,14 @@ async fn a_topic_that_is_named_by_name_and_by_id_is_not_deleted() {
         .with_topics(vec![named.clone(), named, by_id])
         .with_timeout_ms(30_000);
     let response = client.call(&request, 6).await.unwrap();
-    let answers = response.responses.iter();
-    let mut codes: Vec<i16> = answers.map(|t| t.error_code).collect();
+    let results = response.responses.iter();
+    let mut codes: Vec<i16> = results.map(|t| t.error_code).collect();
     codes.sort_unstable();
     assert_eq!(codes, [0, 42]);
 }
 
 #[tokio::test]
-async fn where_deletion_is_disabled_nothing_is_deleted() {
+async fn delete_topic_enable_false_rejects_deletion() {
     let target = Target::start(&[("delete.topic.enable", "false")]);
     let mut client = target.with_topic("stays", 1).await;
     let found = ops::metadata(&mut client, "stays").await.unwrap();
@@ -263,8 +268,8 @@ async fn where_deletion_is_disabled_nothing_is_deleted() {
             ];
         }
         let response = client.call(&request, version).await.unwrap();
-        let answers = response.responses.iter();
-        let codes: Vec<i16> = answers.map(|topic| topic.error_code).collect();
+        let results = response.responses.iter();
+        let codes: Vec<i16> = results.map(|topic| topic.error_code).collect();
         let expected = if version < 3 { 42 } else { 73 };
         assert_eq!(codes, [expected; 2], "v{version}");
     }
@@ -288,10 +293,10 @@ async fn a_topic_that_is_named_twice_is_not_created_and_does_not_grow() {
                 .with_topics(vec![topic; times])
                 .with_timeout_ms(30_000)
         };
-        let answer = alike(&mut client, version, created(2), created(many)).await;
-        let codes: Vec<i16> = answer.topics.iter().map(|t| t.error_code).collect();
+        let response = assert_same_response(&mut client, version, created(2), created(many)).await;
+        let codes: Vec<i16> = response.topics.iter().map(|t| t.error_code).collect();
         assert_eq!(codes, [42], "v{version}");
-        assert!(answer.topics[0].error_message.is_some());
+        assert!(response.topics[0].error_message.is_some());
     }
     let grown = |times| {
         let topic = CreatePartitionsTopic::default()
@@ -301,10 +306,10 @@ async fn a_topic_that_is_named_twice_is_not_created_and_does_not_grow() {
             .with_topics(vec![topic; times])
             .with_timeout_ms(30_000)
     };
-    let answer = alike(&mut client, 3, grown(2), grown(many)).await;
-    let codes: Vec<i16> = answer.results.iter().map(|t| t.error_code).collect();
+    let response = assert_same_response(&mut client, 3, grown(2), grown(many)).await;
+    let codes: Vec<i16> = response.results.iter().map(|t| t.error_code).collect();
     assert_eq!(codes, [42]);
-    assert!(answer.results[0].error_message.is_some());
+    assert!(response.results[0].error_message.is_some());
     for (name, code, partitions) in [("created-twice", 3, 0), ("grown-twice", 0, 1)] {
         let still = ops::metadata(&mut client, name).await.unwrap();
         assert_eq!(still.topics[0].error_code, code);

@@ -5,12 +5,12 @@ use std::time::Duration;
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::{RawClient, ops};
 
-use crate::compaction::{NOBODY, keyed, set};
+use crate::compaction::{NO_PRODUCER, keyed, set_config};
 use crate::kit::{P, Target, now_ms, produce, skipped_on_kafka};
 use crate::reading::fetch_request;
 
 /// Frequent retention checks. Kafka's first runs after `log.initial.task.delay.ms`.
-pub(crate) const SOON: [(&str, &str); 2] = [
+pub(crate) const FAST_RETENTION: [(&str, &str); 2] = [
     ("log.retention.check.interval.ms", "100"),
     ("log.initial.task.delay.ms", "100"),
 ];
@@ -26,29 +26,29 @@ fn record(len: usize, timestamp: i64) -> bytes::Bytes {
     spec.build()
 }
 
-async fn start(client: &mut RawClient, topic: &str) -> i64 {
+async fn log_start(client: &mut RawClient, topic: &str) -> i64 {
     let starts = ops::list_offsets(client, topic, 1, ops::EARLIEST).await;
     starts.unwrap()[0]
 }
 
 /// Waits until the log start offset is `wanted`, and checks that it stays there.
-pub(crate) async fn begins_at(client: &mut RawClient, topic: &str, wanted: i64) {
+pub(crate) async fn await_log_start(client: &mut RawClient, topic: &str, wanted: i64) {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..2400 {
         pace.tick().await;
-        if start(client, topic).await >= wanted {
+        if log_start(client, topic).await >= wanted {
             break;
         }
     }
     for _ in 0..10 {
         pace.tick().await;
-        assert_eq!(start(client, topic).await, wanted);
+        assert_eq!(log_start(client, topic).await, wanted);
     }
 }
 
 #[tokio::test]
-async fn the_oldest_segments_go_while_the_others_are_enough() {
-    let target = Target::start(&SOON);
+async fn retention_bytes_deletes_the_oldest_segments() {
+    let target = Target::start(&FAST_RETENTION);
     let configs = [("segment.bytes", MEBIBYTE)];
     let mut client = target.with_configs("by-size", 1, &configs).await;
     for n in 0..8 {
@@ -56,46 +56,52 @@ async fn the_oldest_segments_go_while_the_others_are_enough() {
         let sent = produce(&mut client, "by-size", record(600_000, 0)).await;
         assert_eq!(sent, (0, n));
     }
-    begins_at(&mut client, "by-size", 0).await;
-    set(&mut client, "by-size", "retention.bytes", "2200000").await;
-    begins_at(&mut client, "by-size", 4).await;
+    await_log_start(&mut client, "by-size", 0).await;
+    set_config(&mut client, "by-size", "retention.bytes", "2200000").await;
+    await_log_start(&mut client, "by-size", 4).await;
     // Fetching a deleted offset returns OFFSET_OUT_OF_RANGE (1).
     let fetched = client.call(&fetch_request("by-size", &[(0, 3)]), 12).await;
     assert_eq!(fetched.unwrap().responses[0].partitions[0].error_code, 1);
     let sent = produce(&mut client, "by-size", record(600_000, 0)).await;
     assert_eq!(sent, (0, 8));
-    begins_at(&mut client, "by-size", 5).await;
+    await_log_start(&mut client, "by-size", 5).await;
 }
 
 #[tokio::test]
-async fn without_a_policy_nothing_goes() {
+async fn empty_cleanup_policy_deletes_nothing() {
     let configs = [("segment.bytes", MEBIBYTE), ("retention.bytes", "2200000")];
     let none = ("cleanup.policy", "");
     // Set the policy first on the topic, then on the broker.
-    for (of_broker, of_topic) in [(None, Some(none)), (Some(("log.cleanup.policy", "")), None)] {
-        let settings: Vec<_> = SOON.into_iter().chain(of_broker).collect();
+    for (broker_policy, topic_policy) in
+        [(None, Some(none)), (Some(("log.cleanup.policy", "")), None)]
+    {
+        let settings: Vec<_> = FAST_RETENTION.into_iter().chain(broker_policy).collect();
         let target = Target::start(&settings);
-        let configs: Vec<_> = configs.into_iter().chain(of_topic).collect();
+        let configs: Vec<_> = configs.into_iter().chain(topic_policy).collect();
         let mut client = target.with_configs("by-nothing", 1, &configs).await;
         for n in 0..8 {
             let sent = produce(&mut client, "by-nothing", record(600_000, 0)).await;
             assert_eq!(sent, (0, n));
         }
-        begins_at(&mut client, "by-nothing", 0).await;
-        set(&mut client, "by-nothing", "cleanup.policy", "delete").await;
-        begins_at(&mut client, "by-nothing", 4).await;
+        await_log_start(&mut client, "by-nothing", 0).await;
+        set_config(&mut client, "by-nothing", "cleanup.policy", "delete").await;
+        await_log_start(&mut client, "by-nothing", 4).await;
     }
 }
 
 /// Creates a topic with four records from eight days ago, each in its own segment.
-pub(crate) async fn aged(target: &Target, topic: &str, configs: &[(&str, &str)]) -> RawClient {
+pub(crate) async fn topic_with_old_records(
+    target: &Target,
+    topic: &str,
+    configs: &[(&str, &str)],
+) -> RawClient {
     let eight_days_ago = now_ms() - 8 * 86_400_000;
     let small = [("segment.bytes", MEBIBYTE)];
     let configs: Vec<_> = small.iter().chain(configs).copied().collect();
     let mut client = target.with_configs(topic, 1, &configs).await;
     for n in 0..4 {
         let large = "x".repeat(600_000);
-        let batch = keyed(NOBODY, eight_days_ago, &[("k", Some(&large))]);
+        let batch = keyed(NO_PRODUCER, eight_days_ago, &[("k", Some(&large))]);
         assert_eq!(produce(&mut client, topic, batch).await, (0, n));
     }
     client
@@ -104,15 +110,15 @@ pub(crate) async fn aged(target: &Target, topic: &str, configs: &[(&str, &str)])
 /// The invalid config may have been meant to retain records, so the broker's defaults must not
 /// apply.
 #[tokio::test]
-async fn a_topic_whose_configs_do_not_apply_after_a_restart_keeps_its_records() {
+async fn invalid_topic_config_after_restart_suspends_retention() {
     if skipped_on_kafka() {
         return;
     }
     let settings = [("log.retention.ms", "604800000")];
-    let settings: Vec<_> = SOON.into_iter().chain(settings).collect();
+    let settings: Vec<_> = FAST_RETENTION.into_iter().chain(settings).collect();
     let target = Target::start(&settings);
     let lag = ("min.compaction.lag.ms", "7200000");
-    drop(aged(&target, "lags", &[("cleanup.policy", "compact"), lag]).await);
+    drop(topic_with_old_records(&target, "lags", &[("cleanup.policy", "compact"), lag]).await);
     target.gateway(|gateway, _| {
         assert!(gateway.stop().unwrap().success());
         let less = "log.cleaner.max.compaction.lag.ms=3600000";
@@ -126,18 +132,18 @@ async fn a_topic_whose_configs_do_not_apply_after_a_restart_keeps_its_records() 
         "{ready:?}"
     );
     // Another topic loses its records, this one does not.
-    let mut client = aged(&target, "plain", &[]).await;
-    begins_at(&mut client, "plain", 4).await;
-    begins_at(&mut client, "lags", 0).await;
-    set(&mut client, "lags", "min.compaction.lag.ms", "0").await;
+    let mut client = topic_with_old_records(&target, "plain", &[]).await;
+    await_log_start(&mut client, "plain", 4).await;
+    await_log_start(&mut client, "lags", 0).await;
+    set_config(&mut client, "lags", "min.compaction.lag.ms", "0").await;
     assert!(!target.admin("/readyz").body.contains("configs:"));
-    set(&mut client, "lags", "cleanup.policy", "delete").await;
-    begins_at(&mut client, "lags", 4).await;
-    target.log_is_clean(&["a stored topic config is invalid"]);
+    set_config(&mut client, "lags", "cleanup.policy", "delete").await;
+    await_log_start(&mut client, "lags", 4).await;
+    target.assert_log_clean(&["a stored topic config is invalid"]);
 }
 
 #[tokio::test]
-async fn it_is_looked_for_first_soon_after_a_restart() {
+async fn first_retention_check_runs_soon_after_a_restart() {
     if skipped_on_kafka() {
         return;
     }
@@ -148,16 +154,16 @@ async fn it_is_looked_for_first_soon_after_a_restart() {
     ];
     let target = Target::start(&settings);
     let day = [("retention.ms", "86400000")];
-    drop(aged(&target, "old", &day).await);
+    drop(topic_with_old_records(&target, "old", &day).await);
     target.kill_and_restart();
     let mut client = target.connect().await;
     ops::await_topic(&mut client, "old", 1).await.unwrap();
-    begins_at(&mut client, "old", 4).await;
+    await_log_start(&mut client, "old", 4).await;
 }
 
 #[tokio::test]
-async fn a_segment_goes_by_its_largest_timestamp() {
-    let target = Target::start(&SOON);
+async fn retention_ms_uses_the_largest_timestamp_of_a_segment() {
+    let target = Target::start(&FAST_RETENTION);
     let configs = [("segment.bytes", MEBIBYTE)];
     let mut client = target.with_configs("by-time", 1, &configs).await;
     let now = std::time::SystemTime::now();
@@ -167,68 +173,68 @@ async fn a_segment_goes_by_its_largest_timestamp() {
         let sent = produce(&mut client, "by-time", record(600_000, now - age)).await;
         assert_eq!(sent, (0, n));
     }
-    begins_at(&mut client, "by-time", 0).await;
-    set(&mut client, "by-time", "retention.ms", "86400000").await;
+    await_log_start(&mut client, "by-time", 0).await;
+    set_config(&mut client, "by-time", "retention.ms", "86400000").await;
     // The old segment after the recent one stays, because retention deletes only a prefix.
-    begins_at(&mut client, "by-time", 2).await;
-    set(&mut client, "by-time", "retention.ms", "-1").await;
-    begins_at(&mut client, "by-time", 2).await;
+    await_log_start(&mut client, "by-time", 2).await;
+    set_config(&mut client, "by-time", "retention.ms", "-1").await;
+    await_log_start(&mut client, "by-time", 2).await;
     // The last segment is deleted too, and the end offset is kept.
-    set(&mut client, "by-time", "retention.ms", "1").await;
-    begins_at(&mut client, "by-time", 4).await;
+    set_config(&mut client, "by-time", "retention.ms", "1").await;
+    await_log_start(&mut client, "by-time", 4).await;
     let sent = produce(&mut client, "by-time", record(10, now)).await;
     assert_eq!(sent, (0, 4));
 }
 
 /// Sets `retention.bytes` so low that only the last segment survives, and checks that nothing is
 /// deleted yet.
-async fn keeps_the_last_segment_only(client: &mut RawClient, topic: &str) {
-    set(client, topic, "retention.bytes", "1").await;
-    begins_at(client, topic, 0).await;
+async fn retain_last_segment_only(client: &mut RawClient, topic: &str) {
+    set_config(client, topic, "retention.bytes", "1").await;
+    await_log_start(client, topic, 0).await;
 }
 
 #[tokio::test]
-async fn timestamps_that_reach_far_begin_a_segment_once_the_topic_says_so() {
-    let target = Target::start(&SOON);
+async fn segment_ms_rolls_segments_by_record_timestamp() {
+    let target = Target::start(&FAST_RETENTION);
     let mut client = target.with_topic("by-reach", 1).await;
     // The store would track small batches as one unit.
-    let late = |n: i64| record(600_000, 1_000_000 + n * 10_000);
+    let nth_batch = |n: i64| record(600_000, 1_000_000 + n * 10_000);
     for n in 0..3 {
-        assert_eq!(produce(&mut client, "by-reach", late(n)).await, (0, n));
+        assert_eq!(produce(&mut client, "by-reach", nth_batch(n)).await, (0, n));
     }
-    keeps_the_last_segment_only(&mut client, "by-reach").await;
-    set(&mut client, "by-reach", "segment.ms", "5000").await;
+    retain_last_segment_only(&mut client, "by-reach").await;
+    set_config(&mut client, "by-reach", "segment.ms", "5000").await;
     for n in 3..6 {
-        assert_eq!(produce(&mut client, "by-reach", late(n)).await, (0, n));
+        assert_eq!(produce(&mut client, "by-reach", nth_batch(n)).await, (0, n));
     }
-    begins_at(&mut client, "by-reach", 5).await;
+    await_log_start(&mut client, "by-reach", 5).await;
 }
 
 #[tokio::test]
-async fn segments_are_as_large_as_the_topic_says_from_then_on() {
-    let target = Target::start(&SOON);
+async fn new_segment_bytes_applies_to_later_appends() {
+    let target = Target::start(&FAST_RETENTION);
     let mut client = target.with_topic("by-length", 1).await;
     for n in 0..3 {
         let sent = produce(&mut client, "by-length", record(600_000, 1000)).await;
         assert_eq!(sent, (0, n));
     }
-    keeps_the_last_segment_only(&mut client, "by-length").await;
-    set(&mut client, "by-length", "segment.bytes", MEBIBYTE).await;
+    retain_last_segment_only(&mut client, "by-length").await;
+    set_config(&mut client, "by-length", "segment.bytes", MEBIBYTE).await;
     for n in 3..6 {
         let sent = produce(&mut client, "by-length", record(600_000, 1000)).await;
         assert_eq!(sent, (0, n));
     }
-    begins_at(&mut client, "by-length", 5).await;
+    await_log_start(&mut client, "by-length", 5).await;
 }
 
 #[tokio::test]
-async fn the_broker_says_what_holds_for_topics_that_say_nothing() {
+async fn topics_inherit_the_broker_retention_defaults() {
     let settings = [
         ("log.retention.ms", "86400000"),
         ("log.retention.hours", "1000"),
         ("log.segment.bytes", MEBIBYTE),
     ];
-    let settings: Vec<_> = SOON.into_iter().chain(settings).collect();
+    let settings: Vec<_> = FAST_RETENTION.into_iter().chain(settings).collect();
     let target = Target::start(&settings);
     let mut client = target.with_topic("by-broker", 1).await;
     let mut kept = target
@@ -239,6 +245,6 @@ async fn the_broker_says_what_holds_for_topics_that_say_nothing() {
         assert_eq!(sent, (0, n));
         assert_eq!(produce(&mut kept, "kept", record(10, 1000)).await, (0, n));
     }
-    begins_at(&mut client, "by-broker", 3).await;
-    assert_eq!(start(&mut kept, "kept").await, 0);
+    await_log_start(&mut client, "by-broker", 3).await;
+    assert_eq!(log_start(&mut kept, "kept").await, 0);
 }

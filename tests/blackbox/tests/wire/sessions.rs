@@ -40,7 +40,7 @@ fn indices(response: &FetchResponse) -> Vec<i32> {
 }
 
 #[tokio::test]
-async fn r18_an_incremental_answer_has_only_news() {
+async fn incremental_response_has_only_changed_partitions() {
     let target = Target::shared();
     let mut client = target.with_topic("session", 2).await;
     let id = open(&mut client, "session").await;
@@ -49,9 +49,9 @@ async fn r18_an_incremental_answer_has_only_news() {
     assert!(quiet.responses.is_empty());
 
     assert_eq!(produce(&mut client, "session", plain(2)).await, (0, 0));
-    let news = call(&mut client, &incremental(id, 2)).await;
-    assert_eq!(indices(&news), [0]);
-    assert!(!records(&partitions(&news)[0]).is_empty());
+    let changed = call(&mut client, &incremental(id, 2)).await;
+    assert_eq!(indices(&changed), [0]);
+    assert!(!records(&partitions(&changed)[0]).is_empty());
 
     // The consumer advances to the end offset, where nothing has changed.
     let moved = fetch_request("session", &[(0, 2)])
@@ -72,7 +72,7 @@ async fn r18_an_incremental_answer_has_only_news() {
 }
 
 #[tokio::test]
-async fn what_is_wanted_and_forgotten_at_once_is_forgotten() {
+async fn partition_both_added_and_forgotten_is_forgotten() {
     let target = Target::shared();
     let topic = "wanted-and-forgotten";
     let mut client = target.with_topic(topic, 3).await;
@@ -92,12 +92,12 @@ async fn what_is_wanted_and_forgotten_at_once_is_forgotten() {
         let sent = ops::produce(&mut client, topic, partition, plain(1)).await;
         assert_eq!(sent.unwrap().error_code, 0);
     }
-    let news = call(&mut client, &incremental(id, 2)).await;
-    assert_eq!(indices(&news), [0]);
+    let changed = call(&mut client, &incremental(id, 2)).await;
+    assert_eq!(indices(&changed), [0]);
 }
 
 #[tokio::test]
-async fn a_new_high_watermark_alone_is_news() {
+async fn new_high_watermark_alone_counts_as_a_change() {
     let target = Target::shared();
     let mut client = target.with_topic("watermark", 2).await;
     assert_eq!(produce(&mut client, "watermark", plain(1)).await, (0, 0));
@@ -111,8 +111,8 @@ async fn a_new_high_watermark_alone_is_news() {
         .with_session_epoch(1);
     let response = call(&mut client, &moved).await;
     assert_eq!(indices(&response), [0]);
-    let answer = &partitions(&response)[0];
-    assert_eq!((answer.high_watermark, records(answer).len()), (2, 0));
+    let partition = &partitions(&response)[0];
+    assert_eq!((partition.high_watermark, records(partition).len()), (2, 0));
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn unknown_sessions_and_wrong_epochs() {
 }
 
 #[tokio::test]
-async fn a_session_is_of_names_or_of_ids() {
+async fn session_cannot_mix_topic_names_and_ids() {
     let target = Target::shared();
     let mut client = target.with_topic("names-or-ids", 2).await;
     let id = open(&mut client, "names-or-ids").await;
@@ -162,7 +162,7 @@ async fn a_session_is_of_names_or_of_ids() {
 }
 
 #[tokio::test]
-async fn r19_without_a_slot_there_is_no_session() {
+async fn fetch_is_sessionless_without_cache_slots() {
     let target = Target::start(&[("max.incremental.fetch.session.cache.slots", "0")]);
     let mut client = target.with_topic("no-slot", 1).await;
     let request = fetch_request("no-slot", &[(0, 0)]).with_session_epoch(0);

@@ -45,7 +45,7 @@ fn partition_line(topic: &str, partition: i32, broker: i32) -> String {
 
 #[tokio::test]
 #[ignore = "stage kafka: needs a JVM"]
-async fn topics_and_their_records_by_the_tools() {
+async fn kafka_tools_manage_topics_and_records() {
     let target = Target::shared();
     let mut client = target.connect().await;
     let created = tool(&target, TOPICS, "--create --topic tools --partitions 2").await;
@@ -68,8 +68,8 @@ async fn topics_and_their_records_by_the_tools() {
     assert_eq!(printed, "tools:0:5\ntools:1:0\ntools:2:0\n");
 
     let file = tempfile::NamedTempFile::new().unwrap();
-    let asked = r#"{"partitions":[{"topic":"tools","partition":0,"offset":3}],"version":1}"#;
-    std::fs::write(file.path(), asked).unwrap();
+    let json = r#"{"partitions":[{"topic":"tools","partition":0,"offset":3}],"version":1}"#;
+    std::fs::write(file.path(), json).unwrap();
     let args = format!("--offset-json-file {}", file.path().display());
     let printed = tool(&target, DELETE_RECORDS, &args).await;
     let expected = "partition: tools-0\tlow_watermark: 3";
@@ -84,14 +84,14 @@ async fn topics_and_their_records_by_the_tools() {
 
 #[tokio::test]
 #[ignore = "stage kafka: needs a JVM"]
-async fn configs_by_the_tool() {
+async fn kafka_configs_tool_alters_and_describes() {
     let target = Target::shared();
     let mut client = target.with_topic("tool-configs", 1).await;
-    let of = "--entity-type topics --entity-name tool-configs";
+    let entity = "--entity-type topics --entity-name tool-configs";
     let done = "Completed updating config for topic tool-configs.\n";
-    let set = format!("--alter {of} --add-config max.message.bytes=1000");
+    let set = format!("--alter {entity} --add-config max.message.bytes=1000");
     assert_eq!(tool(&target, CONFIGS, &set).await, done);
-    let describe = format!("--describe {of}");
+    let describe = format!("--describe {entity}");
     let printed = tool(&target, CONFIGS, &describe).await;
     assert_eq!(
         printed,
@@ -100,7 +100,7 @@ async fn configs_by_the_tool() {
          synonyms={DYNAMIC_TOPIC_CONFIG:max.message.bytes=1000, \
          DEFAULT_CONFIG:message.max.bytes=1048588}\n"
     );
-    let delete = format!("--alter {of} --delete-config max.message.bytes");
+    let delete = format!("--alter {entity} --delete-config max.message.bytes");
     assert_eq!(tool(&target, CONFIGS, &delete).await, done);
     let printed = tool(&target, CONFIGS, &describe).await;
     assert_eq!(printed, "Dynamic configs for topic tool-configs are:\n");
@@ -115,7 +115,7 @@ async fn configs_by_the_tool() {
 
 #[tokio::test]
 #[ignore = "stage kafka: needs a JVM"]
-async fn versions_by_the_tool() {
+async fn kafka_api_versions_tool_lists_the_apis() {
     let target = Target::shared();
     let printed = tool(&target, VERSIONS, "").await;
     for line in [

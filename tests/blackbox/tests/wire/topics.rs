@@ -69,7 +69,7 @@ async fn metadata_in_every_version() {
 
 /// Without an authorizer, every operation is authorized. They are returned only on request.
 #[tokio::test]
-async fn metadata_tells_what_the_client_may_do() {
+async fn metadata_returns_authorized_operations() {
     const NOT_GIVEN: i32 = i32::MIN;
     // Create, alter, describe, cluster action, describe and alter configs, idempotent write.
     const CLUSTER: i32 = 0b1_1111_1010_0000;
@@ -78,25 +78,25 @@ async fn metadata_tells_what_the_client_may_do() {
     let target = Target::shared();
     let mut client = target.with_topic("meta-operations", 1).await;
     for version in 8..=13 {
-        for asked in [false, true] {
+        for requested in [false, true] {
             let request = by_names(&["meta-operations", "meta-operations-none"], false)
-                .with_include_topic_authorized_operations(asked)
-                .with_include_cluster_authorized_operations(asked && version <= 10);
+                .with_include_topic_authorized_operations(requested)
+                .with_include_cluster_authorized_operations(requested && version <= 10);
             let response = client.call(&request, version).await.unwrap();
             let codes: BTreeSet<i16> = response.topics.iter().map(|t| t.error_code).collect();
             assert_eq!(codes, [0, 3].into());
-            let of_topics = if asked { TOPIC } else { NOT_GIVEN };
+            let topic_operations = if requested { TOPIC } else { NOT_GIVEN };
             for topic in &response.topics {
                 let found = topic.topic_authorized_operations;
-                assert_eq!(found, of_topics, "v{version}: {:?}", topic.name);
+                assert_eq!(found, topic_operations, "v{version}: {:?}", topic.name);
             }
-            let of_cluster = if asked && version <= 10 {
+            let cluster_operations = if requested && version <= 10 {
                 CLUSTER
             } else {
                 NOT_GIVEN
             };
             assert_eq!(
-                response.cluster_authorized_operations, of_cluster,
+                response.cluster_authorized_operations, cluster_operations,
                 "v{version}"
             );
         }
@@ -140,16 +140,16 @@ async fn topics_by_id() {
     let target = Target::shared();
     let mut client = target.with_topic("meta-id", 1).await;
     let named = topic(&mut client, &by_names(&["meta-id"], false), 12).await;
-    let ask = |id: Uuid| {
+    let by_id = |id: Uuid| {
         let topic = MetadataRequestTopic::default()
             .with_name(None)
             .with_topic_id(id);
         MetadataRequest::default().with_topics(Some(vec![topic]))
     };
-    let found = topic(&mut client, &ask(named.topic_id), 12).await;
+    let found = topic(&mut client, &by_id(named.topic_id), 12).await;
     assert_eq!((found.error_code, &found.name), (0, &named.name));
     for version in [12, 13] {
-        let unknown = topic(&mut client, &ask(Uuid::from_u128(0x99)), version).await;
+        let unknown = topic(&mut client, &by_id(Uuid::from_u128(0x99)), version).await;
         assert_eq!(unknown.error_code, 100, "v{version}");
         assert_eq!(unknown.topic_id, Uuid::from_u128(0x99), "v{version}");
         assert_eq!(unknown.name, None, "v{version}");
@@ -158,53 +158,53 @@ async fn topics_by_id() {
 
 /// Versions 10 and 11 have a topic ID field in the request, but do not support it.
 #[tokio::test]
-async fn topics_by_id_in_versions_that_only_tell_ids() {
+async fn metadata_v10_and_v11_reject_topic_ids() {
     let target = Target::shared();
     let mut client = target.with_topic("meta-id-early", 1).await;
     let named = by_names(&["meta-id-early"], false);
     let id = topic(&mut client, &named, 12).await.topic_id;
     for version in [10, 11] {
-        let asked = |name: Option<&str>, id| {
+        let entry = |name: Option<&str>, id| {
             MetadataRequestTopic::default()
                 .with_name(name.map(ops::topic_name))
                 .with_topic_id(id)
         };
         for (odd, name) in [
-            (asked(None, id), ""),
-            (asked(None, Uuid::nil()), ""),
-            (asked(Some("meta-id-early"), id), "meta-id-early"),
+            (entry(None, id), ""),
+            (entry(None, Uuid::nil()), ""),
+            (entry(Some("meta-id-early"), id), "meta-id-early"),
         ] {
             let id = odd.topic_id;
-            let other = asked(Some("meta-id-none"), Uuid::nil());
+            let other = entry(Some("meta-id-none"), Uuid::nil());
             let request = by_names(&[], true).with_topics(Some(vec![other, odd]));
             let response = client.call(&request, version).await.unwrap();
-            let mut answers: Vec<(i16, &str, Uuid)> = Vec::new();
+            let mut results: Vec<(i16, &str, Uuid)> = Vec::new();
             for topic in &response.topics {
                 assert!(topic.partitions.is_empty());
                 let name = topic.name.as_ref().unwrap();
-                answers.push((topic.error_code, name.as_str(), topic.topic_id));
+                results.push((topic.error_code, name.as_str(), topic.topic_id));
             }
             let other = (42, "meta-id-none", Uuid::nil());
-            assert_eq!(answers, [other, (42, name, id)], "v{version}");
+            assert_eq!(results, [other, (42, name, id)], "v{version}");
             assert!(response.brokers.is_empty(), "v{version}");
             assert_eq!(response.controller_id, BrokerId(-1), "v{version}");
             assert_eq!(response.cluster_id, None, "v{version}");
         }
     }
     // The rejected requests auto-created nothing.
-    let asked = topic(&mut client, &by_names(&["meta-id-none"], false), 12).await;
-    assert_eq!(asked.error_code, 3);
+    let described = topic(&mut client, &by_names(&["meta-id-none"], false), 12).await;
+    assert_eq!(described.error_code, 3);
 }
 
 #[tokio::test]
-async fn a_topic_is_created_by_asking_for_it() {
+async fn metadata_auto_creates_a_topic() {
     let target = Target::shared();
     let mut client = target.connect().await;
     // Nothing is created if the client disallows it.
     for name in ["auto-4", "auto-12"] {
         let version = name[5..].parse().unwrap();
-        let asked = topic(&mut client, &by_names(&[name], false), version).await;
-        assert_eq!(asked.error_code, 3, "{name}");
+        let described = topic(&mut client, &by_names(&[name], false), version).await;
+        assert_eq!(described.error_code, 3, "{name}");
     }
     for (name, version) in [("auto-4", 4), ("auto-12", 12), ("auto-0", 0)] {
         let first = topic(&mut client, &by_names(&[name], true), version).await;
@@ -214,19 +214,19 @@ async fn a_topic_is_created_by_asking_for_it() {
         assert_eq!(metadata.topics[0].partitions.len(), 4, "num.partitions");
     }
     for name in ["", "a/b", ".", "..", "sp ace", "\u{fc}", &"x".repeat(250)] {
-        let asked = topic(&mut client, &by_names(&[name], true), 9).await;
-        assert_eq!(asked.error_code, 17, "{name:?}");
+        let described = topic(&mut client, &by_names(&[name], true), 9).await;
+        assert_eq!(described.error_code, 17, "{name:?}");
     }
 }
 
 #[tokio::test]
-async fn no_topic_is_created_where_that_is_switched_off() {
+async fn auto_creation_can_be_disabled() {
     let target = Target::start(&[("auto.create.topics.enable", "false")]);
     let mut client = target.connect().await;
     for version in [0, 4, 12] {
         for _ in 0..2 {
-            let asked = topic(&mut client, &by_names(&["never"], true), version).await;
-            assert_eq!(asked.error_code, 3, "v{version}");
+            let described = topic(&mut client, &by_names(&["never"], true), version).await;
+            assert_eq!(described.error_code, 3, "v{version}");
         }
     }
     // Produce and Fetch create nothing either.
@@ -288,7 +288,7 @@ async fn create(
 async fn create_topics_codes() {
     let target = Target::shared();
     let mut client = target.with_topic("there.already", 1).await;
-    let this = client
+    let broker = client
         .call(&by_names(&["there.already"], false), 12)
         .await
         .unwrap()
@@ -314,11 +314,14 @@ async fn create_topics_codes() {
             creatable("none3", 1).with_replication_factor(3),
             differs("replication-factor", 38, 0),
         ),
-        (assigned("none", &[(1, &[this])]), 39),
-        (assigned("none", &[(0, &[this, this])]), 39),
-        (assigned("none", &[(0, &[this + 1])]), 39),
+        (assigned("none", &[(1, &[broker])]), 39),
+        (assigned("none", &[(0, &[broker, broker])]), 39),
+        (assigned("none", &[(0, &[broker + 1])]), 39),
         (assigned("none", &[(0, &[])]), 39),
-        (assigned("none", &[(0, &[this])]).with_num_partitions(1), 42),
+        (
+            assigned("none", &[(0, &[broker])]).with_num_partitions(1),
+            42,
+        ),
         (configured("none", "no.such.config", "1"), 40),
         (configured("none", "max.message.bytes", "many"), 40),
         (configured("none", "message.timestamp.type", "Never"), 40),
@@ -343,12 +346,12 @@ async fn create_topics_codes() {
 }
 
 #[tokio::test]
-async fn create_topics_tells_the_configs_that_a_topic_has() {
+async fn create_topics_returns_the_topic_configs() {
     let target = Target::shared();
     let mut client = target.connect().await;
     let one = configured("told", "max.message.bytes", "5000");
-    let told = create(&mut client, vec![one], true).await.remove(0);
-    let configs = told.configs.unwrap();
+    let result = create(&mut client, vec![one], true).await.remove(0);
+    let configs = result.configs.unwrap();
     assert_eq!(configs.len(), 33);
     let find = |name: &str| {
         let config = configs.iter().find(|config| &*config.name == name);
@@ -363,19 +366,19 @@ async fn create_topics_tells_the_configs_that_a_topic_has() {
     let many = create(&mut client, many.collect(), true).await;
     assert_eq!(many.len(), 65);
     for topic in many {
-        let told = topic.configs.unwrap().len();
-        assert_eq!(told, differs("configs-of-many-topics", 33, 0));
+        let count = topic.configs.unwrap().len();
+        assert_eq!(count, differs("configs-of-many-topics", 33, 0));
     }
 }
 
 #[tokio::test]
-async fn create_topics_makes_what_it_says() {
+async fn create_topics_response_matches_the_created_topics() {
     let target = Target::shared();
     let mut client = target.connect().await;
     let checked = create(&mut client, vec![creatable("made", 2)], true).await;
     assert_eq!(checked[0].error_code, 0);
-    let asked = topic(&mut client, &by_names(&["made"], false), 12).await;
-    assert_eq!(asked.error_code, 3, "validate_only makes nothing");
+    let described = topic(&mut client, &by_names(&["made"], false), 12).await;
+    assert_eq!(described.error_code, 3, "validate_only makes nothing");
 
     let topics = vec![
         creatable("made", 2),
@@ -390,20 +393,20 @@ async fn create_topics_makes_what_it_says() {
     let expected = [("made", 0), ("made-bad/", 17), ("made-default", 0)];
     assert_eq!(codes, expected.map(|(n, c)| (n.to_owned(), c)).into());
     for (name, partitions) in [("made", 2), ("made-default", 4)] {
-        let answer = made
+        let result = made
             .iter()
             .find(|t| t.name == ops::topic_name(name))
             .unwrap();
-        assert_eq!(answer.num_partitions, partitions);
-        assert_eq!(answer.replication_factor, 1);
+        assert_eq!(result.num_partitions, partitions);
+        assert_eq!(result.replication_factor, 1);
         let found = ops::await_topic(&mut client, name, partitions).await;
-        assert_eq!(found.unwrap().topics[0].topic_id, answer.topic_id);
+        assert_eq!(found.unwrap().topics[0].topic_id, result.topic_id);
     }
     let twice = vec![creatable("double", 1), creatable("double", 2)];
-    let refused = create(&mut client, twice, false).await;
-    assert!(refused.iter().all(|topic| topic.error_code == 42));
-    let asked = topic(&mut client, &by_names(&["double"], false), 12).await;
-    assert_eq!(asked.error_code, 3);
+    let rejected = create(&mut client, twice, false).await;
+    assert!(rejected.iter().all(|topic| topic.error_code == 42));
+    let described = topic(&mut client, &by_names(&["double"], false), 12).await;
+    assert_eq!(described.error_code, 3);
 }
 
 /// Deletes topics by name or ID, and returns the error codes in order.

@@ -9,7 +9,7 @@ use kafka_protocol::messages::delete_records_request::{
 use crate::kit::{P, Target, differs, on_kafka, plain, produce};
 
 /// Sends DeleteRecords. Returns the index, error code and low watermark of every partition.
-pub(crate) async fn delete(
+pub(crate) async fn delete_records(
     client: &mut RawClient,
     version: i16,
     topic: &str,
@@ -28,11 +28,11 @@ pub(crate) async fn delete(
         .with_timeout_ms(30_000);
     let response = client.call(&request, version).await.unwrap();
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let mut answers: Vec<_> = partitions
+    let mut results: Vec<_> = partitions
         .map(|p| (p.partition_index, p.error_code, p.low_watermark))
         .collect();
-    answers.sort_unstable();
-    answers
+    results.sort_unstable();
+    results
 }
 
 async fn bounds(client: &mut RawClient, topic: &str) -> (i64, i64) {
@@ -46,7 +46,7 @@ async fn bounds(client: &mut RawClient, topic: &str) -> (i64, i64) {
 }
 
 #[tokio::test]
-async fn the_start_moves_forward_only() {
+async fn log_start_offset_only_moves_forward() {
     let target = Target::shared();
     let mut client = target.with_topic("trim", 1).await;
     for _ in 0..4 {
@@ -65,8 +65,8 @@ async fn the_start_moves_forward_only() {
         (2, 20, 0, 20),
         (2, -1, 0, 20),
     ] {
-        let answer = delete(&mut client, version, "trim", &[(0, offset)]).await;
-        assert_eq!(answer, [(0, code, low)], "to {offset}");
+        let result = delete_records(&mut client, version, "trim", &[(0, offset)]).await;
+        assert_eq!(result, [(0, code, low)], "to {offset}");
         if low >= 0 {
             assert_eq!(bounds(&mut client, "trim").await, (low, 20));
         }
@@ -80,20 +80,23 @@ async fn minus_one_is_the_high_watermark() {
     let target = Target::shared();
     let mut client = target.with_topic("trim-all", 2).await;
     assert_eq!(produce(&mut client, "trim-all", plain(3)).await.0, 0);
-    let answers = delete(&mut client, 2, "trim-all", &[(0, -1), (1, -1), (2, -1)]).await;
-    assert_eq!(answers, [(0, 0, 3), (1, 0, 0), (2, 3, -1)]);
-    let answers = delete(&mut client, 2, "trim-none", &[(0, -1)]).await;
-    assert_eq!(answers, [(0, 3, -1)]);
+    let results = delete_records(&mut client, 2, "trim-all", &[(0, -1), (1, -1), (2, -1)]).await;
+    assert_eq!(results, [(0, 0, 3), (1, 0, 0), (2, 3, -1)]);
+    let results = delete_records(&mut client, 2, "trim-none", &[(0, -1)]).await;
+    assert_eq!(results, [(0, 3, -1)]);
 }
 
 #[tokio::test]
-async fn i35_producers_outlive_their_records() {
+async fn producer_state_survives_delete_records() {
     let target = Target::shared();
     let mut client = target.with_topic("i35", 1).await;
     let (id, epoch) = ops::init_producer_id(&mut client).await.unwrap();
     let first = P(id, epoch, 0, 3).batch();
     assert_eq!(produce(&mut client, "i35", first.clone()).await, (0, 0));
-    assert_eq!(delete(&mut client, 2, "i35", &[(0, -1)]).await, [(0, 0, 3)]);
+    assert_eq!(
+        delete_records(&mut client, 2, "i35", &[(0, -1)]).await,
+        [(0, 0, 3)]
+    );
     assert_eq!(
         produce(&mut client, "i35", P(id, epoch, 3, 1).batch()).await,
         (0, 3)
@@ -103,7 +106,7 @@ async fn i35_producers_outlive_their_records() {
 }
 
 #[tokio::test]
-async fn the_start_and_the_producers_survive_a_kill() {
+async fn log_start_and_producer_state_survive_a_kill() {
     let target = Target::start(&[]);
     let mut client = target.with_topic("trim-kill", 1).await;
     let (id, epoch) = ops::init_producer_id(&mut client).await.unwrap();
@@ -115,7 +118,7 @@ async fn the_start_and_the_producers_survive_a_kill() {
         );
     }
     assert_eq!(
-        delete(&mut client, 2, "trim-kill", &[(0, -1)]).await,
+        delete_records(&mut client, 2, "trim-kill", &[(0, -1)]).await,
         [(0, 0, 9)]
     );
     target.kill_and_restart();
@@ -132,18 +135,18 @@ async fn the_start_and_the_producers_survive_a_kill() {
 }
 
 #[tokio::test]
-async fn a_time_is_looked_for_from_the_start_of_the_log_on() {
+async fn timestamp_lookup_begins_at_the_log_start_offset() {
     let target = Target::shared();
     let mut client = target.with_topic("trim-time", 1).await;
     assert_eq!(produce(&mut client, "trim-time", plain(10)).await, (0, 0));
-    let deleted = delete(&mut client, 2, "trim-time", &[(0, 5)]).await;
+    let deleted = delete_records(&mut client, 2, "trim-time", &[(0, 5)]).await;
     assert_eq!(deleted, [(0, 0, 5)]);
     // The log start offset is in the middle of a batch.
     let found = ops::list_offsets(&mut client, "trim-time", 1, 0).await;
     assert_eq!(found.unwrap(), [5]);
     // The log start offset is past the whole first batch, so the next batch matches.
     assert_eq!(produce(&mut client, "trim-time", plain(1)).await, (0, 10));
-    let deleted = delete(&mut client, 2, "trim-time", &[(0, 10)]).await;
+    let deleted = delete_records(&mut client, 2, "trim-time", &[(0, 10)]).await;
     assert_eq!(deleted, [(0, 0, 10)]);
     let found = ops::list_offsets(&mut client, "trim-time", 1, 0).await;
     assert_eq!(found.unwrap(), [10]);
@@ -151,7 +154,7 @@ async fn a_time_is_looked_for_from_the_start_of_the_log_on() {
 
 /// With `cleanup.policy=compact`, nothing may remove the newest record of a key.
 #[tokio::test]
-async fn what_is_only_compacted_is_not_deleted() {
+async fn compact_only_topic_rejects_delete_records() {
     let target = Target::shared();
     for (topic, policy, expected) in [
         ("trim-compact", "compact", [(0, 44, -1); 3]),
@@ -171,13 +174,13 @@ async fn what_is_only_compacted_is_not_deleted() {
         }
         // The policy is checked before the offset.
         for (offset, expected) in [7, 1, -1].into_iter().zip(expected) {
-            let answer = delete(&mut client, 2, topic, &[(0, offset)]).await;
-            assert_eq!(answer, [expected], "{policy} to {offset}");
+            let result = delete_records(&mut client, 2, topic, &[(0, offset)]).await;
+            assert_eq!(result, [expected], "{policy} to {offset}");
         }
         let start = expected[2].2.max(0);
         assert_eq!(bounds(&mut client, topic).await, (start, 2), "{policy}");
         // An unknown partition is reported before the policy is checked.
-        let answer = delete(&mut client, 2, topic, &[(1, -1)]).await;
-        assert_eq!(answer, [(1, 3, -1)], "{policy}");
+        let result = delete_records(&mut client, 2, topic, &[(1, -1)]).await;
+        assert_eq!(result, [(1, 3, -1)], "{policy}");
     }
 }

@@ -24,8 +24,8 @@ async fn create(client: &mut RawClient, topic: CreatableTopic) -> (i16, i16) {
         .with_topics(vec![topic])
         .with_timeout_ms(30_000);
     let response = client.call(&request, 7).await.unwrap();
-    let answer = &response.topics[0];
-    (answer.error_code, answer.replication_factor)
+    let result = &response.topics[0];
+    (result.error_code, result.replication_factor)
 }
 
 fn assigned(name: &str, ids: &[i32]) -> CreatableTopic {
@@ -52,7 +52,7 @@ async fn grow(client: &mut RawClient, name: &str, count: i32, ids: &[i32]) -> i1
 }
 
 #[tokio::test]
-async fn a_lone_broker_reports_the_replicas_that_it_is_told_to() {
+async fn single_broker_reports_the_configured_virtual_replicas() {
     if skipped_on_kafka() {
         return;
     }
@@ -79,9 +79,9 @@ async fn a_lone_broker_reports_the_replicas_that_it_is_told_to() {
             assert!(partition.offline_replicas.is_empty(), "v{version}");
         }
     }
-    let asked = TopicRequest::default().with_name(ops::topic_name("three"));
+    let topic_request = TopicRequest::default().with_name(ops::topic_name("three"));
     let request = DescribeTopicPartitionsRequest::default()
-        .with_topics(vec![asked])
+        .with_topics(vec![topic_request])
         .with_response_partition_limit(10);
     let described = client.call(&request, 0).await.unwrap();
     for partition in &described.topics[0].partitions {
@@ -102,8 +102,8 @@ async fn a_lone_broker_reports_the_replicas_that_it_is_told_to() {
         ("none", &[], 39),
         ("long", &(7..1000).collect::<Vec<i32>>(), 39),
     ] {
-        let (answer, _) = create(&mut client, assigned(name, ids)).await;
-        assert_eq!(answer, code, "{name}: {ids:?}");
+        let (result, _) = create(&mut client, assigned(name, ids)).await;
+        assert_eq!(result, code, "{name}: {ids:?}");
     }
     assert_eq!(grow(&mut client, "placed", 2, &[7, 8, 9]).await, 0);
     assert_eq!(grow(&mut client, "placed", 3, &[7, 10]).await, 39);

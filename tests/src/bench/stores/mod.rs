@@ -19,7 +19,7 @@ use super::cluster::Load;
 use super::driver::Workload;
 use super::table::Table;
 use crate::cluster::Cluster;
-use crate::flights::wall::pause;
+use crate::flights::deadline::pause;
 use crate::gatewayproc::{self, Gateway, GatewayOptions};
 use crate::loadgen;
 

@@ -8,7 +8,9 @@ use coordinator::machine::txn::{EndTxn, Session};
 use coordinator::slot_hash::fnv1a32;
 use gateway::Gateway;
 use serde_json::{Value, json};
-use tests::txn_tools::{Line, kafkas, ours, run_kafkas, run_ours, word};
+use tests::txn_tools::{
+    Line, fencepost_rows, kafka_rows, run_fencepost_tool, run_kafka_tool, to_cell,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -87,7 +89,8 @@ impl Tools {
     }
 
     async fn agree(&self, args: &str, names: &[&str], http: Vec<Line>) -> Rows {
-        let (theirs, own) = tokio::join!(self.tool(kafkas, args), self.tool(ours, args));
+        let (theirs, own) =
+            tokio::join!(self.tool(kafka_rows, args), self.tool(fencepost_rows, args));
         let theirs = rows(&theirs, names);
         assert_eq!(theirs, rows(&own, names), "{args}: Kafka's tool, and ours");
         assert_eq!(theirs, rows(&http, names), "{args}: Kafka's tool, and HTTP");
@@ -209,7 +212,7 @@ fn end(session: Session, commit: bool) -> EndTxn {
 fn lines(list: &Value, names: &[&str], fields: &[&str]) -> Vec<Line> {
     let line = |one: &Value| {
         let cells = names.iter().zip(fields);
-        let cells = cells.map(|(name, field)| ((*name).to_owned(), word(&one[*field])));
+        let cells = cells.map(|(name, field)| ((*name).to_owned(), to_cell(&one[*field])));
         cells.collect()
     };
     list.as_array().unwrap().iter().map(line).collect()
@@ -315,7 +318,7 @@ async fn assert_aborts_are_visible(tools: &Tools, (open, hang): (Session, Sessio
     let address = tools.site.0.addresses().kafka.clone();
     // Kafka's tool forces an abort with InitProducerId, which raises the epoch by two.
     let force = "forceTerminateTransaction --transactionalId open";
-    let forced = move || run_kafkas(&address, force).unwrap();
+    let forced = move || run_kafka_tool(&address, force).unwrap();
     let forced = tokio::task::spawn_blocking(forced).await.unwrap();
     assert!(forced.status.success(), "{forced:?}");
     let empty = |one: &Value| one["state"] == "Empty";
@@ -338,7 +341,7 @@ async fn assert_aborts_are_visible(tools: &Tools, (open, hang): (Session, Sessio
     let args = "abort --topic hang --partition 0 --start-offset 0";
     let address = tools.site.0.addresses().kafka.clone();
     assert_eq!(command, format!("fencepost txn -b {address} {args}"));
-    let ended = move || run_ours(&address, args).unwrap();
+    let ended = move || run_fencepost_tool(&address, args).unwrap();
     let ended = tokio::task::spawn_blocking(ended).await.unwrap();
     assert!(ended.status.success(), "{ended:?}");
     assert_eq!(tools.hanging(&["hang"]).await, Rows::new());
@@ -379,7 +382,7 @@ async fn tools_and_http_agree_on_expired_ids() {
     let last = history["transitions"].as_array().unwrap().last().unwrap();
     assert_eq!(last["cause"], "expired");
     let args = "describe --transactional-id gone";
-    for run in [run_kafkas, run_ours] {
+    for run in [run_kafka_tool, run_fencepost_tool] {
         let address = tools.site.0.addresses().kafka.clone();
         let run = move || run(&address, args).unwrap();
         let output = tokio::task::spawn_blocking(run).await.unwrap();
@@ -455,7 +458,7 @@ async fn find_hanging_rechecks_before_reporting_a_transaction() {
         Arc::clone(&resume),
     );
     let proxy = tokio::spawn(proxy);
-    let mut find = tokio::task::spawn_blocking(move || ours(&address, FIND).unwrap());
+    let mut find = tokio::task::spawn_blocking(move || fencepost_rows(&address, FIND).unwrap());
     tokio::select! {
         () = intercepted.notified() => {}
         found = &mut find => panic!("it did not ask whose it is: {found:?}"),

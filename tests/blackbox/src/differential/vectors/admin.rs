@@ -1,5 +1,5 @@
-//! What describes and changes topics, configs and the cluster. Every field of the answers is
-//! compared; the literals are Kafka's codes.
+//! Admin requests for topics, configs and the cluster. Every response field is compared. The
+//! literals are Kafka's error codes.
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -90,8 +90,10 @@ pub(super) async fn topics(play: &mut Play) -> Result<()> {
         (creatable(&name, 2, &[]), 36),
         (creatable(&name, 0, &[]), 36),
     ] {
-        let mut response = play.ask(&create_request(vec![topic]), 7).await?;
-        // A fresh 4.3 sets this one for all brokers.
+        let mut response = play
+            .call_unrecorded(&create_request(vec![topic]), 7)
+            .await?;
+        // A fresh Kafka 4.3 cluster sets this config as a cluster-wide default.
         let configs = response.topics[0].configs.iter_mut().flatten();
         for config in configs.filter(|config| &*config.name == "min.insync.replicas") {
             config.config_source = 5;
@@ -216,9 +218,9 @@ pub(super) async fn configs(play: &mut Play) -> Result<()> {
             .with_include_synonyms(true)
     };
     let request = describe(TOPIC, &name, &["max.message.bytes"]);
-    // A broker of Kafka follows its controller.
-    play.until(&request, 4, |answer| {
-        let results = answer.results.iter();
+    // A Kafka broker applies the controller's change asynchronously.
+    play.poll_until(&request, 4, |response| {
+        let results = response.results.iter();
         let mut configs = results.flat_map(|result| &result.configs);
         configs.all(|one| one.value.as_deref() == Some("1000"))
     })
@@ -232,15 +234,15 @@ pub(super) async fn configs(play: &mut Play) -> Result<()> {
     play.call(&broker, 4).await?;
     let mut large = P(-1, -1, -1, 1).spec();
     large.records[0].value = Some(Bytes::from(vec![b'x'; 2000]));
-    // A log of Kafka may hear of it after it is described.
+    // Kafka's log may apply the config later than DescribeConfigs shows it.
     let elsewhere = ops::produce_request(&name, 1, large.build());
-    play.until(&elsewhere, 9, |answer| {
-        answer.responses[0].partition_responses[0].error_code == 10
+    play.poll_until(&elsewhere, 9, |response| {
+        response.responses[0].partition_responses[0].error_code == 10
     })
     .await?;
     play.produce(large.build(), 10, -1).await?;
     play.produce(plain(1), 0, 0).await?;
-    // Of all types there are topics and brokers; other topics are not this vector's.
+    // Topics are not listed, because the response would include those of other vectors.
     for (types, code) in [
         (vec![BROKER], 0),
         (vec![16], 0),
@@ -304,7 +306,7 @@ pub(super) async fn broker_keys(play: &mut Play) -> Result<()> {
     let request = DescribeConfigsRequest::default()
         .with_resources(vec![resource])
         .with_include_documentation(true);
-    let response = play.ask(&request, 4).await?;
+    let response = play.call_unrecorded(&request, 4).await?;
     let result = only(&response.results)?;
     play.expect("DescribeConfigs", result.error_code, 0);
     let mut keys = std::collections::BTreeMap::new();
@@ -315,8 +317,13 @@ pub(super) async fn broker_keys(play: &mut Play) -> Result<()> {
         }
         let documented = config.documentation.as_ref();
         let documented = documented.is_some_and(|text| !text.is_empty());
-        let told = !config.is_sensitive || config.value.is_none();
-        let key = (config.config_type, config.is_sensitive, documented, told);
+        let is_redacted = !config.is_sensitive || config.value.is_none();
+        let key = (
+            config.config_type,
+            config.is_sensitive,
+            documented,
+            is_redacted,
+        );
         let twice = keys.insert(name.to_owned(), key).is_some();
         play.expect(name, twice, false);
     }
@@ -344,14 +351,14 @@ pub(super) async fn directories(play: &mut Play) -> Result<()> {
     play.create(1, &[]).await?;
     play.produce(plain(3), 0, 0).await?;
     let name = play.topic();
-    let asked = |name: &str, partitions: &[i32]| {
+    let dir_topic = |name: &str, partitions: &[i32]| {
         DescribableLogDirTopic::default()
             .with_topic(ops::topic_name(name))
             .with_partitions(partitions.to_vec())
     };
     for topics in [
-        vec![asked(&name, &[0])],
-        vec![asked(&name, &[0, 7]), asked("of-nobody", &[0])],
+        vec![dir_topic(&name, &[0])],
+        vec![dir_topic(&name, &[0, 7]), dir_topic("of-nobody", &[0])],
         vec![],
     ] {
         let request = DescribeLogDirsRequest::default().with_topics(Some(topics));

@@ -20,7 +20,7 @@ macro_rules! after {
 
 macro_rules! vectors {
     ($($id:literal $setting:ident $module:ident::$name:ident $(, $after:ident)?;)*) => {
-        /// All of them, in the order in which they play.
+        /// All vectors, in the order in which they run.
         pub const ALL: &[Vector] = &[$(Vector {
             id: $id,
             setting: Setting::$setting,
@@ -31,38 +31,38 @@ macro_rules! vectors {
 }
 
 vectors! {
-    "I01" Plain idempotence::i01;
-    "I02" Plain idempotence::i02;
-    "I04" Plain idempotence::i04;
-    "I05" Plain idempotence::i05;
-    "I07" Plain idempotence::i07;
-    "I08" Plain idempotence::i08;
-    "I10" Plain idempotence::i10;
-    "I11" Plain idempotence::i11;
-    "I13" Plain idempotence::i13;
-    "I14" Plain idempotence::i14;
-    "I16" Plain idempotence::i16;
-    "I17" Plain idempotence::i17;
-    "I19" Plain idempotence::i19;
-    "I20" Plain idempotence::i20;
-    "I22" Plain idempotence::i22;
-    "I23" Plain idempotence::i23;
-    "I25" Plain idempotence::i25;
-    "I26" Plain idempotence::i26;
-    "I28" Plain idempotence::i28;
-    "I29" Plain idempotence::i29;
-    "I35" Plain idempotence::i35;
-    "I37" Plain idempotence::i37;
-    "I38" Plain idempotence::i38;
-    "I40" Plain idempotence::i40;
-    "I41" Plain idempotence::i41;
-    "R07" Plain reading::r07;
-    "R09" Plain reading::r09;
-    "R10" Plain reading::r10;
-    "R13" Plain reading::r13;
-    "R18" Plain reading::r18;
-    "A01" Plain frames::a01;
-    "A03" Plain frames::a03;
+    "I01" Plain idempotence::first_batch;
+    "I02" Plain idempotence::unknown_producer_with_nonzero_sequence;
+    "I04" Plain idempotence::duplicate_batch;
+    "I05" Plain idempotence::duplicate_window_of_five;
+    "I07" Plain idempotence::same_sequence_with_other_count;
+    "I08" Plain idempotence::batch_spanning_two_earlier_ones;
+    "I10" Plain idempotence::stale_epoch;
+    "I11" Plain idempotence::new_epoch_with_nonzero_sequence;
+    "I13" Plain idempotence::sequence_wraps_between_batches;
+    "I14" Plain idempotence::sequence_wraps_within_a_batch;
+    "I16" Plain idempotence::duplicate_of_wrapping_batch;
+    "I17" Plain idempotence::negative_sequence;
+    "I19" Plain idempotence::two_batches_in_one_partition;
+    "I20" Plain idempotence::bad_magic_empty_records_and_early_zstd;
+    "I22" Plain idempotence::nonzero_base_offset;
+    "I23" Plain idempotence::wrong_last_offset_delta;
+    "I25" Plain idempotence::timestamp_in_the_future;
+    "I26" Plain idempotence::log_append_time;
+    "I28" Plain idempotence::compacted_topic_needs_keys;
+    "I29" Plain idempotence::acks_values;
+    "I35" Plain idempotence::duplicate_after_delete_records;
+    "I37" Plain idempotence::new_epoch_resets_sequence;
+    "I38" Plain idempotence::concurrent_duplicates;
+    "I40" Plain idempotence::produce_by_topic_id;
+    "I41" Plain idempotence::corrupt_batch_fails_only_its_partition;
+    "R07" Plain reading::earliest_and_latest_offsets;
+    "R09" Plain reading::offsets_by_timestamp;
+    "R10" Plain reading::offset_out_of_range;
+    "R13" Plain reading::oversized_first_batch;
+    "R18" Plain reading::incremental_fetch_session;
+    "A01" Plain frames::unsupported_api_versions;
+    "A03" Plain frames::invalid_frames;
     "D-topics" Plain admin::topics;
     "D-partitions" Plain admin::partitions;
     "D-configs" Plain admin::configs;
@@ -71,11 +71,11 @@ vectors! {
     "D-directories" Plain admin::directories;
     "D-elections" Plain admin::elections;
     "D-producers" Plain admin::producers;
-    "I34" Plain idempotence::i34, i34_after;
-    "R15" Plain reading::r15, r15_after;
-    "R16" Plain reading::r16, r16_after;
-    "R21" Plain reading::r21, r21_after;
-    "I31" Forgetful idempotence::i31;
-    "I32" Forgetful idempotence::i32;
-    "R19" Forgetful reading::r19;
+    "I34" Plain idempotence::duplicate_window, duplicate_window_after_kill;
+    "R15" Plain reading::current_leader_epoch, current_leader_epoch_after_kill;
+    "R16" Plain reading::diverging_epoch, diverging_epoch_after_kill;
+    "R21" Plain reading::offset_for_leader_epoch, offset_for_leader_epoch_after_kill;
+    "I31" ShortExpiry idempotence::producer_expires;
+    "I32" ShortExpiry idempotence::open_transaction_prevents_expiry;
+    "R19" ShortExpiry reading::fetch_session_cache_full;
 }

@@ -1,5 +1,4 @@
-//! Fetch, ListOffsets and OffsetForLeaderEpoch, by the vectors of R01 to R22 that need no
-//! transactions.
+//! Fetch, ListOffsets and OffsetForLeaderEpoch, without transactions.
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
@@ -12,7 +11,7 @@ use kafka_protocol::messages::{
     BrokerId, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
 };
 
-use super::super::play::{P, Play, only, plain, stamp};
+use super::super::play::{P, Play, batch_timestamp, only, plain};
 use super::admin;
 use crate::raw::batch::Record;
 use crate::raw::ops;
@@ -59,7 +58,7 @@ fn list(topic: &str, partitions: &[(i32, i64)], epoch: i32) -> ListOffsetsReques
 }
 
 /// A topic with records 0 to 9 in partition 0.
-async fn ten(play: &mut Play) -> Result<()> {
+async fn create_with_ten_records(play: &mut Play) -> Result<()> {
     play.create(2, &[]).await?;
     for (sequence, count) in [(0, 3), (3, 3), (6, 4)] {
         let batch = P(7, 0, sequence, count).batch();
@@ -68,53 +67,53 @@ async fn ten(play: &mut Play) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn r07(play: &mut Play) -> Result<()> {
-    ten(play).await?;
+pub(super) async fn earliest_and_latest_offsets(play: &mut Play) -> Result<()> {
+    create_with_ten_records(play).await?;
     let request = admin::delete_records(&play.topic(), 3);
     play.call(&request, 2).await?;
-    for (version, asked, code, offset) in [
+    for (version, requested, code, offset) in [
         (1, -2, 0, 3),
         (10, -2, 0, 3),
         (8, -4, 0, 3),
         (9, -5, 0, -1),
         (10, -1, 0, 10),
     ] {
-        let request = list(&play.topic(), &[(0, asked)], -1);
+        let request = list(&play.topic(), &[(0, requested)], -1);
         let response = play.call(&request, version).await?;
         let found = only(&only(&response.topics)?.partitions)?;
         let got = (found.error_code, found.offset);
-        play.expect(&format!("v{version} {asked}"), got, (code, offset));
+        play.expect(&format!("v{version} {requested}"), got, (code, offset));
     }
     Ok(())
 }
 
-pub(super) async fn r09(play: &mut Play) -> Result<()> {
+pub(super) async fn offsets_by_timestamp(play: &mut Play) -> Result<()> {
     play.create(2, &[]).await?;
     for (sequence, late) in [(0, 0), (1, 1000), (2, 500)] {
         let mut spec = P(7, 0, sequence, 1).spec();
         spec.timestamp_ms += late;
         play.produce(spec.build(), 0, sequence.into()).await?;
     }
-    for (version, asked, code, offset) in [
+    for (version, requested, code, offset) in [
         (6, -3, 35, -1),
         (10, -9, 35, -1),
         (7, -3, 0, 1),
-        (7, stamp() + 1, 0, 1),
-        (7, stamp() + 1001, 0, -1),
+        (7, batch_timestamp() + 1, 0, 1),
+        (7, batch_timestamp() + 1001, 0, -1),
     ] {
-        let request = list(&play.topic(), &[(0, asked)], -1);
+        let request = list(&play.topic(), &[(0, requested)], -1);
         let response = play.call(&request, version).await?;
         let found = only(&only(&response.topics)?.partitions)?;
         let got = (found.error_code, found.offset);
-        play.expect(&format!("v{version} {asked}"), got, (code, offset));
+        play.expect(&format!("v{version} {requested}"), got, (code, offset));
     }
     let request = list(&play.topic(), &[(0, -1), (1, -1), (0, -2)], -1);
-    let response = play.ask(&request, 7).await?;
+    let response = play.call_unrecorded(&request, 7).await?;
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let mut codes: Vec<(i32, i16)> = partitions
         .map(|one| (one.partition_index, one.error_code))
         .collect();
-    // How often a partition that is there twice is answered is nobody's business.
+    // The number of response entries for a duplicated partition is unspecified.
     codes.sort_unstable();
     codes.dedup();
     play.record("ListOffsets", &codes);
@@ -122,20 +121,20 @@ pub(super) async fn r09(play: &mut Play) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn r10(play: &mut Play) -> Result<()> {
-    ten(play).await?;
+pub(super) async fn offset_out_of_range(play: &mut Play) -> Result<()> {
+    create_with_ten_records(play).await?;
     let request = admin::delete_records(&play.topic(), 3);
-    play.ask(&request, 2).await?;
+    play.call_unrecorded(&request, 2).await?;
     for (offset, code) in [(11, 1), (2, 1), (-1, 1), (10, 0), (3, 0)] {
         let request = fetch(&play.topic(), &[(0, offset)]).with_max_wait_ms(50);
         let response = play.call(&request, VERSION).await?;
-        let answer = only(&only(&response.responses)?.partitions)?;
-        play.expect(&format!("from {offset}"), answer.error_code, code);
+        let result = only(&only(&response.responses)?.partitions)?;
+        play.expect(&format!("from {offset}"), result.error_code, code);
     }
     Ok(())
 }
 
-pub(super) async fn r13(play: &mut Play) -> Result<()> {
+pub(super) async fn oversized_first_batch(play: &mut Play) -> Result<()> {
     play.create(2, &[]).await?;
     let mut spec = P(-1, -1, -1, 0).spec();
     spec.records = vec![Record::value(vec![b'x'; 1_000_000])];
@@ -161,14 +160,16 @@ pub(super) async fn r13(play: &mut Play) -> Result<()> {
     Ok(())
 }
 
-/// A code and leader epoch of two requests that claim to know `epoch`.
-async fn claimed(play: &mut Play, epoch: i32, code: i16) -> Result<()> {
+/// Sends Fetch and ListOffsets with `epoch` as the current leader epoch, and expects `code`.
+async fn expect_for_leader_epoch(play: &mut Play, epoch: i32, code: i16) -> Result<()> {
     let topic = play.topic();
     let mut request = fetch(&topic, &[(0, 0)]);
     request.topics[0].partitions[0].current_leader_epoch = epoch;
-    let fetched = play.ask(&request, VERSION).await?;
+    let fetched = play.call_unrecorded(&request, VERSION).await?;
     let fetched = only(&only(&fetched.responses)?.partitions)?.error_code;
-    let listed = play.ask(&list(&topic, &[(0, -1)], epoch), 7).await?;
+    let listed = play
+        .call_unrecorded(&list(&topic, &[(0, -1)], epoch), 7)
+        .await?;
     let listed = only(&only(&listed.topics)?.partitions)?.error_code;
     play.record("codes", &(fetched, listed));
     play.expect("codes", (fetched, listed), (code, code));
@@ -181,50 +182,50 @@ async fn epoch(play: &mut Play) -> Result<i32> {
     Ok(only(&only(&metadata.topics)?.partitions)?.leader_epoch)
 }
 
-/// Remembers the epoch under which the first three records are.
-async fn three(play: &mut Play) -> Result<()> {
+/// Produces three records and saves their leader epoch.
+async fn create_with_three_records(play: &mut Play) -> Result<()> {
     play.create(1, &[]).await?;
     play.produce(plain(3), 0, 0).await?;
     let before = epoch(play).await?;
-    play.facts.push(before.into());
+    play.saved.push(before.into());
     Ok(())
 }
 
-/// The epochs before and after the kill, with two more records under the latter.
-async fn two_more(play: &mut Play) -> Result<(i32, i32)> {
-    let before = i32::try_from(*play.facts.first().context("no epoch")?)?;
+/// Produces two more records. Returns the leader epochs from before and after the kill.
+async fn produce_two_more(play: &mut Play) -> Result<(i32, i32)> {
+    let before = i32::try_from(*play.saved.first().context("no epoch")?)?;
     let after = epoch(play).await?;
     play.record("the epoch has grown", &(after > before));
     play.produce(plain(2), 0, 3).await?;
     Ok((before, after))
 }
 
-pub(super) async fn r15(play: &mut Play) -> Result<()> {
-    three(play).await
+pub(super) async fn current_leader_epoch(play: &mut Play) -> Result<()> {
+    create_with_three_records(play).await
 }
 
-pub(super) async fn r15_after(play: &mut Play) -> Result<()> {
-    let (before, after) = two_more(play).await?;
-    claimed(play, before, 74).await?;
-    claimed(play, after, 0).await?;
-    claimed(play, after + 1, 75).await?;
-    claimed(play, -1, 0).await
+pub(super) async fn current_leader_epoch_after_kill(play: &mut Play) -> Result<()> {
+    let (before, after) = produce_two_more(play).await?;
+    expect_for_leader_epoch(play, before, 74).await?;
+    expect_for_leader_epoch(play, after, 0).await?;
+    expect_for_leader_epoch(play, after + 1, 75).await?;
+    expect_for_leader_epoch(play, -1, 0).await
 }
 
-pub(super) async fn r16(play: &mut Play) -> Result<()> {
-    three(play).await
+pub(super) async fn diverging_epoch(play: &mut Play) -> Result<()> {
+    create_with_three_records(play).await
 }
 
-pub(super) async fn r16_after(play: &mut Play) -> Result<()> {
-    let (before, _) = two_more(play).await?;
+pub(super) async fn diverging_epoch_after_kill(play: &mut Play) -> Result<()> {
+    let (before, _) = produce_two_more(play).await?;
     let mut request = fetch(&play.topic(), &[(0, 5)]);
     request.topics[0].partitions[0].last_fetched_epoch = before;
-    let response = play.ask(&request, VERSION).await?;
-    let answer = only(&only(&response.responses)?.partitions)?;
-    let diverging = &answer.diverging_epoch;
-    let records = answer.records.as_ref().map_or(0, Bytes::len);
+    let response = play.call_unrecorded(&request, VERSION).await?;
+    let result = only(&only(&response.responses)?.partitions)?;
+    let diverging = &result.diverging_epoch;
+    let records = result.records.as_ref().map_or(0, Bytes::len);
     let got = (
-        answer.error_code,
+        result.error_code,
         diverging.epoch == before,
         diverging.end_offset,
         records,
@@ -234,13 +235,13 @@ pub(super) async fn r16_after(play: &mut Play) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn r21(play: &mut Play) -> Result<()> {
-    three(play).await
+pub(super) async fn offset_for_leader_epoch(play: &mut Play) -> Result<()> {
+    create_with_three_records(play).await
 }
 
-pub(super) async fn r21_after(play: &mut Play) -> Result<()> {
-    let (before, after) = two_more(play).await?;
-    for (what, asked, expected) in [
+pub(super) async fn offset_for_leader_epoch_after_kill(play: &mut Play) -> Result<()> {
+    let (before, after) = produce_two_more(play).await?;
+    for (what, requested, expected) in [
         ("the new epoch", after, (after, 5)),
         ("the old epoch", before, (before, 3)),
         ("a later epoch", after + 5, (-1, -1)),
@@ -248,14 +249,14 @@ pub(super) async fn r21_after(play: &mut Play) -> Result<()> {
         let partition = OffsetForLeaderPartition::default()
             .with_partition(0)
             .with_current_leader_epoch(-1)
-            .with_leader_epoch(asked);
+            .with_leader_epoch(requested);
         let topic = OffsetForLeaderTopic::default()
             .with_topic(ops::topic_name(&play.topic()))
             .with_partitions(vec![partition]);
         let request = OffsetForLeaderEpochRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_topics(vec![topic]);
-        let response = play.ask(&request, 4).await?;
+        let response = play.call_unrecorded(&request, 4).await?;
         let found = only(&only(&response.topics)?.partitions)?;
         let got = (found.leader_epoch, found.end_offset);
         play.record(what, &(found.error_code, got == expected, got.1));
@@ -264,7 +265,7 @@ pub(super) async fn r21_after(play: &mut Play) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn r18(play: &mut Play) -> Result<()> {
+pub(super) async fn incremental_fetch_session(play: &mut Play) -> Result<()> {
     play.create(2, &[]).await?;
     let topic = play.topic();
     let opened = fetch(&topic, &[(0, 0), (1, 0)]).with_session_epoch(0);
@@ -285,7 +286,7 @@ pub(super) async fn r18(play: &mut Play) -> Result<()> {
     let quiet = play.call(&next(1, &[]), VERSION).await?;
     play.expect("nothing new", (quiet.error_code, count(&quiet)), (0, 0));
     play.produce(plain(1), 0, 0).await?;
-    // Read to the new end before the session asks: only the high watermark is news.
+    // The fetch offset is already at the new end, so only the high watermark has changed.
     let moved = play.call(&next(2, &[(0, 1)]), VERSION).await?;
     play.expect("a watermark", (moved.error_code, count(&moved)), (0, 1));
     let wrong = play.call(&next(9, &[]), VERSION).await?;
@@ -297,7 +298,7 @@ pub(super) async fn r18(play: &mut Play) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn r19(play: &mut Play) -> Result<()> {
+pub(super) async fn fetch_session_cache_full(play: &mut Play) -> Result<()> {
     play.create(1, &[]).await?;
     let request = fetch(&play.topic(), &[(0, 0)]).with_session_epoch(0);
     let response = play.call(&request, VERSION).await?;

@@ -10,7 +10,7 @@ fn flights() -> Flights {
     Flights::parse(text)
 }
 
-fn written(flights: &Flights, placement: Placement) -> Read {
+fn written(flights: &Flights, placement: Placement) -> Consumed {
     let mut read = vec![Vec::new(); PARTITIONS];
     for (n, value) in flights.values().enumerate() {
         let (partition, key) = match placement {
@@ -18,7 +18,7 @@ fn written(flights: &Flights, placement: Placement) -> Read {
             Placement::Keyed => (n % PLANES % PARTITIONS, key_of(value).to_vec()),
         };
         let offset = read[partition].len() as u64;
-        read[partition].push(Seen {
+        read[partition].push(ConsumedRecord {
             offset,
             key,
             value: value.to_vec(),
@@ -27,7 +27,7 @@ fn written(flights: &Flights, placement: Placement) -> Read {
     read
 }
 
-fn renumber(partition: &mut [Seen]) {
+fn renumber(partition: &mut [ConsumedRecord]) {
     partition
         .iter_mut()
         .enumerate()
@@ -35,94 +35,94 @@ fn renumber(partition: &mut [Seen]) {
 }
 
 #[track_caller]
-fn refused(placement: Placement, damage: impl FnOnce(&mut Read), because: &str) {
+fn assert_rejected(placement: Placement, corrupt: impl FnOnce(&mut Consumed), expected: &str) {
     let flights = flights();
     let mut read = written(&flights, placement);
-    damage(&mut read);
-    let finding = judge(&flights, placement, &read).unwrap_err().to_string();
-    assert!(finding.contains(because), "{finding}");
+    corrupt(&mut read);
+    let finding = verify(&flights, placement, &read).unwrap_err().to_string();
+    assert!(finding.contains(expected), "{finding}");
 }
 
 #[test]
 fn the_input_itself_is_accepted() {
     let flights = flights();
     for placement in [Placement::Explicit, Placement::Keyed] {
-        judge(&flights, placement, &written(&flights, placement)).unwrap();
+        verify(&flights, placement, &written(&flights, placement)).unwrap();
     }
 }
 
 #[test]
-fn every_kind_of_damage_is_refused() {
+fn loss_duplication_reordering_and_corruption_are_detected() {
     for placement in [Placement::Explicit, Placement::Keyed] {
-        refused(placement, |read| drop(read[3].pop()), "1 missing, 0 twice");
-        let lose = |read: &mut Read| {
+        assert_rejected(placement, |read| drop(read[3].pop()), "1 missing, 0 twice");
+        let lose = |read: &mut Consumed| {
             read[3].remove(7);
             renumber(&mut read[3]);
         };
-        refused(
+        assert_rejected(
             placement,
             lose,
             "1 missing, 0 twice or foreign; first difference at offset 7",
         );
-        let twice = |read: &mut Read| {
+        let twice = |read: &mut Consumed| {
             let again = read[2][5].clone();
             read[2].insert(6, again);
             renumber(&mut read[2]);
         };
-        refused(
+        assert_rejected(
             placement,
             twice,
             "0 missing, 1 twice or foreign; first difference at offset 6",
         );
-        let swap = |read: &mut Read| {
+        let swap = |read: &mut Consumed| {
             read[1].swap(4, 9);
             renumber(&mut read[1]);
         };
-        refused(
+        assert_rejected(
             placement,
             swap,
             "0 missing, 0 twice or foreign; first difference at offset 4",
         );
-        refused(
+        assert_rejected(
             placement,
             |read| read[0][3].value[0] ^= 1,
             "1 missing, 1 twice or foreign",
         );
-        refused(
+        assert_rejected(
             placement,
             |read| read[0][3].offset += 1,
             "record 3 is at offset 4",
         );
-        refused(placement, |read| read[0][3].key = b"other".to_vec(), "key");
+        assert_rejected(placement, |read| read[0][3].key = b"other".to_vec(), "key");
     }
 }
 
 #[test]
-fn a_key_in_two_partitions_or_in_none_is_refused() {
-    let move_last = |read: &mut Read| {
+fn key_in_two_partitions_or_in_none_is_rejected() {
+    let move_last = |read: &mut Consumed| {
         let seen = read[3].pop().unwrap();
         read[4].push(seen);
     };
-    refused(Placement::Keyed, move_last, "is in partitions 3 and 4");
-    refused(
+    assert_rejected(Placement::Keyed, move_last, "is in partitions 3 and 4");
+    assert_rejected(
         Placement::Keyed,
         |read| read[6].clear(),
         "no key went to partition 6",
     );
-    let forget = |read: &mut Read| read[0].retain(|seen| seen.key != b"N8");
-    refused(Placement::Keyed, forget, "no record with key N8");
+    let forget = |read: &mut Consumed| read[0].retain(|seen| seen.key != b"N8");
+    assert_rejected(Placement::Keyed, forget, "no record with key N8");
 }
 
 #[test]
-fn lines_of_every_reader_are_understood() {
-    let mut read = Read::new();
+fn output_of_every_reader_is_parsed() {
+    let mut read = Consumed::new();
     parse(
         b"3\t17\t\ta,b\nPartition:3\tOffset:18\tnull\tc\td\n",
         &mut read,
     )
     .unwrap();
     parse(b"0\t0\tk\tv\n", &mut read).unwrap();
-    let seen = |offset, key: &str, value: &str| Seen {
+    let seen = |offset, key: &str, value: &str| ConsumedRecord {
         offset,
         key: key.as_bytes().to_vec(),
         value: value.as_bytes().to_vec(),
@@ -132,7 +132,7 @@ fn lines_of_every_reader_are_understood() {
 }
 
 #[test]
-fn lines_that_are_no_records_are_refused() {
+fn malformed_lines_are_rejected() {
     for line in [
         "",
         "8\t0\t\tv",
@@ -141,7 +141,7 @@ fn lines_that_are_no_records_are_refused() {
         "0\t0\tv",
         "% Reached end",
     ] {
-        let refused = parse(line.as_bytes(), &mut Read::new()).is_err();
-        assert_eq!(refused, !line.is_empty(), "{line:?}");
+        let is_rejected = parse(line.as_bytes(), &mut Consumed::new()).is_err();
+        assert_eq!(is_rejected, !line.is_empty(), "{line:?}");
     }
 }

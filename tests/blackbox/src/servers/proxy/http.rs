@@ -1,4 +1,4 @@
-//! An HTTP proxy in front of a server, in which a test decides what becomes of each request.
+//! An HTTP proxy in front of a server, in which a test decides how each request is handled.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -25,7 +25,7 @@ impl Request {
     }
 }
 
-/// What becomes of a request.
+/// How the proxy handles a request.
 #[derive(Debug)]
 pub enum Action {
     /// The server responds.

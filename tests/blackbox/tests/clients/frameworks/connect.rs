@@ -5,21 +5,21 @@ use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use blackbox::flights::child::{Running, Streams, java, with};
-use blackbox::flights::wall::{Deadline, pause};
+use blackbox::flights::child::{ChildProcess, Streams, java, with_args};
+use blackbox::flights::deadline::{Deadline, pause};
 use blackbox::process::free_port;
 use serde_json::{Value, json};
 
-use super::{PACE, PATIENCE, Scene, some};
+use super::{Fixture, POLL_INTERVAL, TIMEOUT, random_count};
 
 /// Lines that the file grows by in each round.
-const ROUND: usize = 2_000;
+const LINES_PER_ROUND: usize = 2_000;
 
-/// The settings of a worker. Its topics are made by itself, compacted.
-fn settings(scene: &Scene<'_>, port: u16) -> String {
+/// The worker's properties. The worker creates its own compacted topics.
+fn settings(fixture: &Fixture<'_>, port: u16) -> String {
     let string = "org.apache.kafka.connect.storage.StringConverter";
     let mut lines = vec![
-        format!("bootstrap.servers={}", scene.address()),
+        format!("bootstrap.servers={}", fixture.address()),
         "group.id=workers".to_owned(),
         format!("key.converter={string}\nvalue.converter={string}"),
         "exactly.once.source.support=enabled".to_owned(),
@@ -37,42 +37,56 @@ fn settings(scene: &Scene<'_>, port: u16) -> String {
     lines.join("\n")
 }
 
-fn worker(scene: &Scene<'_>) -> anyhow::Result<Running> {
+fn worker(fixture: &Fixture<'_>) -> anyhow::Result<ChildProcess> {
     let command = java("org.apache.kafka.connect.cli.ConnectDistributed")?;
-    let settings = scene.dir.join("worker.properties");
-    Running::start("worker", with(command, [settings]), Streams::Fed, scene.dir)
+    let settings = fixture.dir.join("worker.properties");
+    ChildProcess::start(
+        "worker",
+        with_args(command, [settings]),
+        Streams::StdinPiped,
+        fixture.dir,
+    )
 }
 
-/// One request of Connect's REST interface: the status and the body.
-fn ask(port: u16, method: &str, path: &str, body: &str) -> anyhow::Result<(u16, String)> {
+/// Sends a request to Connect's REST API, and returns the status and the body.
+fn rest_call(port: u16, method: &str, path: &str, body: &str) -> anyhow::Result<(u16, String)> {
     let body = Some(body).filter(|body| !body.is_empty());
     let response = blackbox::http::call(&format!("127.0.0.1:{port}"), method, path, body, &[])?;
     Ok((response.status, response.body))
 }
 
-/// Makes a connector as soon as the worker takes it.
-fn connector(port: u16, name: &str, config: &Value, worker: &Running) -> anyhow::Result<()> {
-    let deadline = Deadline::after(PATIENCE);
+/// Creates a connector, retrying until the worker accepts it.
+fn create_connector(
+    port: u16,
+    name: &str,
+    config: &Value,
+    worker: &ChildProcess,
+) -> anyhow::Result<()> {
+    let deadline = Deadline::after(TIMEOUT);
     let path = format!("/connectors/{name}/config");
     loop {
-        let answer = ask(port, "PUT", &path, &config.to_string());
-        if matches!(answer, Ok((200 | 201, _))) {
+        let response = rest_call(port, "PUT", &path, &config.to_string());
+        if matches!(response, Ok((200 | 201, _))) {
             return Ok(());
         }
-        let late = deadline.check(name);
-        late.with_context(|| format!("{answer:?}\n{}", worker.tail()))?;
-        pause(PACE);
+        let in_time = deadline.check(name);
+        in_time.with_context(|| format!("{response:?}\n{}", worker.tail()))?;
+        pause(POLL_INTERVAL);
     }
 }
 
-fn connectors(scene: &Scene<'_>, port: u16, worker: &Running) -> anyhow::Result<()> {
-    let file = |name: &str| scene.dir.join(name).display().to_string();
+fn create_connectors(
+    fixture: &Fixture<'_>,
+    port: u16,
+    worker: &ChildProcess,
+) -> anyhow::Result<()> {
+    let file = |name: &str| fixture.dir.join(name).display().to_string();
     let kind = |kind: &str| format!("org.apache.kafka.connect.file.FileStream{kind}Connector");
     let source = json!({
         "connector.class": kind("Source"), "tasks.max": "1",
         "file": file("source.txt"), "topic": "lines",
     });
-    connector(port, "source", &source, worker)?;
+    create_connector(port, "source", &source, worker)?;
     let sink = json!({
         "connector.class": kind("Sink"), "tasks.max": "1",
         "file": file("sink.txt"), "topics": "lines",
@@ -80,55 +94,55 @@ fn connectors(scene: &Scene<'_>, port: u16, worker: &Running) -> anyhow::Result<
         "consumer.override.auto.offset.reset": "earliest",
         "consumer.override.session.timeout.ms": "10000",
     });
-    connector(port, "sink", &sink, worker)
+    create_connector(port, "sink", &sink, worker)
 }
 
-/// Lines of the file that the sink writes, as far as they are whole.
-fn sunk(dir: &Path) -> Vec<usize> {
+/// The complete lines of the sink's output file.
+fn sink_lines(dir: &Path) -> Vec<usize> {
     let text = std::fs::read_to_string(dir.join("sink.txt")).unwrap_or_default();
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
     whole.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
 fn copy(dir: &Path) -> anyhow::Result<()> {
-    let mut scene = Scene::start(dir, &[("group.initial.rebalance.delay.ms", "100")])?;
-    scene.create("lines", 1)?;
-    let held = free_port()?;
-    let port = held.number();
-    std::fs::write(dir.join("worker.properties"), settings(&scene, port))?;
+    let mut fixture = Fixture::start(dir, &[("group.initial.rebalance.delay.ms", "100")])?;
+    fixture.create("lines", 1)?;
+    let reserved_port = free_port()?;
+    let port = reserved_port.number();
+    std::fs::write(dir.join("worker.properties"), settings(&fixture, port))?;
     let mut source = File::create(dir.join("source.txt"))?;
-    let mut program = worker(&scene)?;
-    connectors(&scene, port, &program)?;
+    let mut program = worker(&fixture)?;
+    create_connectors(&fixture, port, &program)?;
     let mut written = 0;
-    for _ in 0..scene.kills {
-        for line in written..written + ROUND {
+    for _ in 0..fixture.kills {
+        for line in written..written + LINES_PER_ROUND {
             writeln!(source, "{line}")?;
         }
-        let moment = written + some(&mut scene.dice, ROUND / 2);
-        scene.await_committed("lines", moment, &program)?;
-        scene.restart_broker()?;
-        let moment = moment + some(&mut scene.dice, ROUND / 2);
-        scene.await_committed("lines", moment, &program)?;
+        let kill_at = written + random_count(&mut fixture.rng, LINES_PER_ROUND / 2);
+        fixture.await_committed("lines", kill_at, &program)?;
+        fixture.restart_broker()?;
+        let kill_at = kill_at + random_count(&mut fixture.rng, LINES_PER_ROUND / 2);
+        fixture.await_committed("lines", kill_at, &program)?;
         program.kill()?;
-        program = worker(&scene)?;
-        written += ROUND;
+        program = worker(&fixture)?;
+        written += LINES_PER_ROUND;
     }
-    let found = scene.await_committed("lines", written, &program)?;
+    let found = fixture.await_committed("lines", written, &program)?;
     let expected: Vec<String> = (0..written).map(|line| format!("\t{line}")).collect();
     let differs = expected.iter().zip(&found).find(|(a, b)| a != b);
     ensure!(found == expected, "{} lines; {differs:?}", found.len());
-    // This sink is at least once: all of it, and nothing before what it stands behind.
-    let deadline = Deadline::after(PATIENCE);
+    // The sink is at-least-once: every line must arrive, but duplicates are allowed.
+    let deadline = Deadline::after(TIMEOUT);
     loop {
-        let mut lines = sunk(dir);
+        let mut lines = sink_lines(dir);
         lines.sort_unstable();
         lines.dedup();
         if lines.len() == written {
-            return scene.check_log();
+            return fixture.check_log();
         }
-        let late = deadline.check("the last line in the sink's file");
-        late.with_context(|| format!("{} of {written}\n{}", lines.len(), program.tail()))?;
-        pause(PACE);
+        let in_time = deadline.check("the last line in the sink's file");
+        in_time.with_context(|| format!("{} of {written}\n{}", lines.len(), program.tail()))?;
+        pause(POLL_INTERVAL);
     }
 }
 

@@ -4,23 +4,23 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use blackbox::flights::child::{Running, Streams, java, with};
-use blackbox::flights::wall::{Deadline, pause};
+use blackbox::flights::child::{ChildProcess, Streams, java, with_args};
+use blackbox::flights::deadline::{Deadline, pause};
 use blackbox::raw::{RawClient, ops};
 
-use super::{PACE, Scene};
+use super::{Fixture, POLL_INTERVAL};
 
 const OUTAGES: usize = 6;
 /// Records per topic between two outages.
-const ROUND: usize = 200;
+const RECORDS_PER_ROUND: usize = 200;
 /// A worker that lost its membership parks its tasks for five minutes.
-const STALL: Duration = Duration::from_mins(3);
+const STALL_TIMEOUT: Duration = Duration::from_mins(3);
 const TOPICS: [(&str, &[(&str, &str)]); 2] = [
     ("m-plain", &[("min.insync.replicas", "1")]),
     ("m-lz4", &[("compression.type", "lz4")]),
 ];
 
-fn settings(source: &Scene<'_>, target: &Scene<'_>) -> String {
+fn settings(source: &Fixture<'_>, target: &Fixture<'_>) -> String {
     let policy = "org.apache.kafka.connect.mirror.IdentityReplicationPolicy";
     let mut lines = vec![
         "clusters=src,dst\nsrc->dst.enabled=true\nsrc->dst.topics=m-.*".to_owned(),
@@ -40,17 +40,17 @@ fn settings(source: &Scene<'_>, target: &Scene<'_>) -> String {
 }
 
 /// Waits until the target has every record of the source. The copy is at least once.
-fn await_copy(target: &Scene<'_>, topic: &str, count: usize) -> anyhow::Result<()> {
+fn await_copy(target: &Fixture<'_>, topic: &str, count: usize) -> anyhow::Result<()> {
     let expected: BTreeSet<String> = (0..count).map(|value| format!("\t{value}")).collect();
-    let deadline = Deadline::after(STALL);
+    let deadline = Deadline::after(STALL_TIMEOUT);
     loop {
         let found = target.committed(topic).map(BTreeSet::from_iter);
         if found.as_ref().is_ok_and(|found| *found == expected) {
             return Ok(());
         }
-        let late = deadline.check(&format!("record {count} of {topic}"));
-        late.with_context(|| format!("found {:?}", found.map(|found| found.len())))?;
-        pause(PACE * 5);
+        let in_time = deadline.check(&format!("record {count} of {topic}"));
+        in_time.with_context(|| format!("found {:?}", found.map(|found| found.len())))?;
+        pause(POLL_INTERVAL * 5);
     }
 }
 
@@ -63,8 +63,8 @@ fn mirror_maker_copies_through_six_outages() -> anyhow::Result<()> {
         ("group.initial.rebalance.delay.ms", "100"),
         ("auto.create.topics.enable", "false"),
     ];
-    let mut source = Scene::start(dirs[0].path(), &broker)?;
-    let mut target = Scene::start(dirs[1].path(), &broker)?;
+    let mut source = Fixture::start(dirs[0].path(), &broker)?;
+    let mut target = Fixture::start(dirs[1].path(), &broker)?;
     source.runtime.block_on(async {
         let mut client = RawClient::connect(&source.address()).await?;
         for (topic, configs) in TOPICS {
@@ -74,11 +74,13 @@ fn mirror_maker_copies_through_six_outages() -> anyhow::Result<()> {
     })?;
     let file = target.dir.join("mm2.properties");
     std::fs::write(&file, settings(&source, &target))?;
-    let command = with(java("org.apache.kafka.connect.mirror.MirrorMaker")?, [file]);
-    let mut mirror = Running::start("mirror", command, Streams::Fed, target.dir)?;
+    let command = with_args(java("org.apache.kafka.connect.mirror.MirrorMaker")?, [file]);
+    let mut mirror = ChildProcess::start("mirror", command, Streams::StdinPiped, target.dir)?;
     for round in 0..=OUTAGES {
-        let count = (round + 1) * ROUND;
-        let values: Vec<String> = (count - ROUND..count).map(|n| n.to_string()).collect();
+        let count = (round + 1) * RECORDS_PER_ROUND;
+        let values: Vec<String> = (count - RECORDS_PER_ROUND..count)
+            .map(|n| n.to_string())
+            .collect();
         for (topic, _) in TOPICS {
             source.produce(topic, 0, &values)?;
             await_copy(&target, topic, count).with_context(|| mirror.tail())?;
@@ -95,7 +97,7 @@ fn mirror_maker_copies_through_six_outages() -> anyhow::Result<()> {
             broker.restart()?;
         }
     }
-    ensure!(mirror.ended()?.is_none(), "{}", mirror.tail());
+    ensure!(mirror.try_wait()?.is_none(), "{}", mirror.tail());
     // The copy is at least once, so `verify` may find duplicates, but nothing missing.
     let (from, to) = (source.address(), target.address());
     let verify = format!("verify {from} {to} --topics m-.* --match content --settle 0");

@@ -1,10 +1,10 @@
-//! Apache Kafka's own frameworks, unchanged, while they and the broker are killed with -9: Kafka
-//! Streams with `exactly_once_v2` and a state store of which only the compacted changelog is left,
-//! and Kafka Connect with a source that is exactly once.
+//! Runs Apache Kafka's own frameworks, unmodified, while they and the broker are killed with
+//! SIGKILL: Kafka Streams with `exactly_once_v2` and a state store that is restored only from its
+//! compacted changelog, and Kafka Connect with an exactly-once source.
 //!
-//! `FENCEPOST_FLIGHTS_SEED` repeats the kills of the run that printed it,
-//! `FENCEPOST_FLIGHTS_BROKER` is as in the suite `flights`, `FRAMEWORKS_KILLS` is how often each
-//! side is killed.
+//! `FENCEPOST_FLIGHTS_SEED` reproduces the kills of the run that printed it.
+//! `FENCEPOST_FLIGHTS_BROKER` works as in the `flights` suite. `FRAMEWORKS_KILLS` sets how often
+//! each side is killed.
 
 mod connect;
 mod mirror;
@@ -15,30 +15,30 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use blackbox::flights::broker::{Broker, Kind};
-use blackbox::flights::child::{Running, tail};
-use blackbox::flights::wall::{Deadline, pause};
+use blackbox::flights::child::{ChildProcess, tail};
+use blackbox::flights::deadline::{Deadline, pause};
 use blackbox::pipes::scenario::committed;
 use blackbox::raw::RawClient;
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::ops;
-use blackbox::raw::route::{self, Duty};
+use blackbox::raw::route::{self, Role};
 use tokio::runtime::Runtime;
 
-/// How long anything that can be seen may take. A worker whose predecessor was killed waits for
-/// that one's session to end.
-const PATIENCE: Duration = Duration::from_mins(8);
-const PACE: Duration = Duration::from_millis(100);
+/// The timeout of every wait. It is long because the replacement of a killed worker must wait for
+/// the old session to expire.
+const TIMEOUT: Duration = Duration::from_mins(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A broker, a framework on it, and the moments at which they die.
-struct Scene<'a> {
+/// The broker that a framework runs against, and the random schedule of kills.
+struct Fixture<'a> {
     broker: Broker,
     runtime: Runtime,
-    dice: fastrand::Rng,
+    rng: fastrand::Rng,
     kills: usize,
     dir: &'a Path,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> Fixture<'a> {
     fn start(dir: &'a Path, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         Self::start_on(Kind::from_env()?, dir, settings)
     }
@@ -57,7 +57,7 @@ impl<'a> Scene<'a> {
             runtime: tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?,
-            dice: fastrand::Rng::with_seed(seed),
+            rng: fastrand::Rng::with_seed(seed),
             kills,
             dir,
         })
@@ -85,13 +85,13 @@ impl<'a> Scene<'a> {
         let produce = async {
             loop {
                 let mut client =
-                    route::connect(&address, Duty::Partition(topic, partition)).await?;
-                let answer = ops::produce(&mut client, topic, partition, spec.build()).await?;
+                    route::connect(&address, Role::Partition(topic, partition)).await?;
+                let response = ops::produce(&mut client, topic, partition, spec.build()).await?;
                 // A leader that has not opened the partition yet has appended nothing.
-                if answer.error_code != 6 {
-                    return anyhow::Ok(answer.error_code);
+                if response.error_code != 6 {
+                    return anyhow::Ok(response.error_code);
                 }
-                pause(PACE);
+                pause(POLL_INTERVAL);
             }
         };
         let code = self.runtime.block_on(produce)?;
@@ -104,27 +104,27 @@ impl<'a> Scene<'a> {
         &self,
         topic: &str,
         count: usize,
-        who: &Running,
+        program: &ChildProcess,
     ) -> anyhow::Result<Vec<String>> {
-        let deadline = Deadline::after(PATIENCE);
+        let deadline = Deadline::after(TIMEOUT);
         loop {
             let lines = self.committed(topic)?;
             if lines.len() >= count {
                 return Ok(lines);
             }
-            if let Err(late) = deadline.check(&format!("record {count} of {topic}")) {
-                let there = lines.len();
+            if let Err(timeout) = deadline.check(&format!("record {count} of {topic}")) {
+                let found = lines.len();
                 bail!(
-                    "{late}, {there} are there\n{}\n{}",
-                    who.tail(),
+                    "{timeout}, {found} are there\n{}\n{}",
+                    program.tail(),
                     tail(&self.broker.log()?)
                 );
             }
-            pause(PACE);
+            pause(POLL_INTERVAL);
         }
     }
 
-    /// What a consumer of committed records finds: key, a tab, and value of each.
+    /// The records that a `read_committed` consumer sees, each as key, tab and value.
     fn committed(&self, topic: &str) -> anyhow::Result<Vec<String>> {
         let text = String::from_utf8(committed(&self.broker, topic, "%k\t%s\n")?)?;
         Ok(text.lines().map(str::to_owned).collect())
@@ -135,7 +135,7 @@ impl<'a> Scene<'a> {
         self.broker.restart()
     }
 
-    /// An error if the broker panicked in any of its lives.
+    /// Fails if the broker panicked in any of its runs.
     fn check_log(&self) -> anyhow::Result<()> {
         let log = self.broker.log()?;
         ensure!(!log.contains("panicked"), "{}", tail(&log));
@@ -143,7 +143,7 @@ impl<'a> Scene<'a> {
     }
 }
 
-/// The number of the next kill's moment: so many more records are to be seen before it.
-fn some(dice: &mut fastrand::Rng, of: usize) -> usize {
-    dice.usize(1..=of)
+/// A random number of further records to wait for before the next kill.
+fn random_count(rng: &mut fastrand::Rng, max: usize) -> usize {
+    rng.usize(1..=max)
 }

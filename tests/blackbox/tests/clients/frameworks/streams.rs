@@ -1,57 +1,62 @@
-//! Kafka Streams counts words. Each run of the program gets an empty directory, so what it counts
-//! on from is the changelog alone.
+//! Kafka Streams counts words. Each run of the program gets an empty state directory, so it must
+//! restore its counts from the changelog.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::ensure;
 use blackbox::flights::broker::Kind;
-use blackbox::flights::child::{Running, Streams, java_from, with};
-use blackbox::flights::wall::Deadline;
+use blackbox::flights::child::{ChildProcess, Streams, java_from, with_args};
+use blackbox::flights::deadline::Deadline;
 use blackbox::process::cache_dir;
 
-use super::{Scene, some};
+use super::{Fixture, random_count};
 
 const PARTITIONS: i32 = 4;
-/// Words of each round of each partition.
-const ROUND: usize = 1_000;
-/// Different words.
-const WORDS: usize = 40;
+/// Words produced to each partition per round.
+const WORDS_PER_ROUND: usize = 1_000;
+/// The size of the vocabulary.
+const DISTINCT_WORDS: usize = 40;
 
-/// A program that counts.
-fn counter(scene: &Scene<'_>, life: usize) -> anyhow::Result<Running> {
+/// Starts the word count application.
+fn start_counter(fixture: &Fixture<'_>, run_number: usize) -> anyhow::Result<ChildProcess> {
     let classes = cache_dir().join("clients/java");
-    let state = scene.dir.join(format!("state-{life}"));
+    let state = fixture.dir.join(format!("state-{run_number}"));
     let command = java_from(&classes, "WordCounts")?;
     let args = [
-        &scene.address(),
+        &fixture.address(),
         "counter",
         &state.display().to_string(),
         "words",
         "counts",
     ]
     .map(str::to_owned);
-    Running::start("counter", with(command, args), Streams::Fed, scene.dir)
+    ChildProcess::start(
+        "counter",
+        with_args(command, args),
+        Streams::StdinPiped,
+        fixture.dir,
+    )
 }
 
-fn feed(scene: &mut Scene<'_>, all: &mut BTreeMap<String, u64>) -> anyhow::Result<()> {
+fn feed(fixture: &mut Fixture<'_>, all: &mut BTreeMap<String, u64>) -> anyhow::Result<()> {
     for partition in 0..PARTITIONS {
-        let words: Vec<String> = (0..ROUND)
-            .map(|_| format!("word-{}", scene.dice.usize(..WORDS)))
+        let words: Vec<String> = (0..WORDS_PER_ROUND)
+            .map(|_| format!("word-{}", fixture.rng.usize(..DISTINCT_WORDS)))
             .collect();
         for word in &words {
             *all.entry(word.clone()).or_default() += 1;
         }
-        scene.produce("words", partition, &words)?;
+        fixture.produce("words", partition, &words)?;
     }
     Ok(())
 }
 
-/// Goes on with further rounds until `lasting` is over.
-fn count(kind: Kind, version: &str, lasting: Duration) -> anyhow::Result<()> {
+/// Runs the configured number of kills, and continues until `duration` has elapsed.
+fn count(kind: Kind, version: &str, duration: Duration) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("streams-").tempdir()?;
-    // Compaction goes after every few rounds, in files as small as they may be.
-    let mut scene = Scene::start_on(
+    // Compaction runs every few rounds, on the smallest files possible.
+    let mut fixture = Fixture::start_on(
         kind,
         dir.path(),
         &[
@@ -63,27 +68,29 @@ fn count(kind: Kind, version: &str, lasting: Duration) -> anyhow::Result<()> {
         ],
     )?;
     for topic in ["words", "counts"] {
-        scene.create(topic, PARTITIONS)?;
+        fixture.create(topic, PARTITIONS)?;
     }
     let mut expected = BTreeMap::new();
     let mut total = 0;
-    let mut program = counter(&scene, 0)?;
-    let (kills, clock) = (scene.kills, Deadline::after(lasting));
-    for life in (1..).take_while(|life| *life <= kills || clock.elapsed() < lasting) {
-        feed(&mut scene, &mut expected)?;
-        let round = ROUND * usize::try_from(PARTITIONS)?;
-        let moment = total + some(&mut scene.dice, round / 2);
-        scene.await_committed("counts", moment, &program)?;
-        scene.restart_broker()?;
-        let moment = moment + some(&mut scene.dice, round / 2);
-        scene.await_committed("counts", moment, &program)?;
+    let mut program = start_counter(&fixture, 0)?;
+    let (kills, clock) = (fixture.kills, Deadline::after(duration));
+    for run_number in
+        (1..).take_while(|run_number| *run_number <= kills || clock.elapsed() < duration)
+    {
+        feed(&mut fixture, &mut expected)?;
+        let round = WORDS_PER_ROUND * usize::try_from(PARTITIONS)?;
+        let kill_at = total + random_count(&mut fixture.rng, round / 2);
+        fixture.await_committed("counts", kill_at, &program)?;
+        fixture.restart_broker()?;
+        let kill_at = kill_at + random_count(&mut fixture.rng, round / 2);
+        fixture.await_committed("counts", kill_at, &program)?;
         program.kill()?;
-        program = counter(&scene, life)?;
+        program = start_counter(&fixture, run_number)?;
         total += round;
     }
-    let found = scene.await_committed("counts", total, &program)?;
-    // Every count of every word once and in order; with a result lost or repeated, or a state that
-    // is not that of the last commit, a number would be left out or come again.
+    let found = fixture.await_committed("counts", total, &program)?;
+    // Each word's counts must rise by exactly one. A lost or duplicated result, or state that does
+    // not match the last commit, would skip or repeat a number.
     let mut seen: BTreeMap<String, u64> = BTreeMap::new();
     for line in &found {
         let (word, count) = line.split_once('\t').unwrap_or_default();
@@ -95,7 +102,7 @@ fn count(kind: Kind, version: &str, lasting: Duration) -> anyhow::Result<()> {
         *last += 1;
     }
     ensure!(seen == expected, "{seen:?}, not {expected:?}");
-    scene.check_log()
+    fixture.check_log()
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Groups of every client, under kills of members and of the broker.
 //!
-//! Each reads about [`blackbox::groups::scenario::RECORDS`] of the 336,776 flights: a group that is
-//! thrown over every second needs seconds for each thousand, and more records add no new case.
-//! `FENCEPOST_FLIGHTS_SEED` and `FENCEPOST_FLIGHTS_BROKER` are as in the suite `flights`.
+//! Each group reads about [`blackbox::groups::scenario::RECORDS`] of the 336,776 flights: a group
+//! that rebalances every second needs seconds per thousand records, and more add no coverage.
+//! `FENCEPOST_FLIGHTS_SEED` and `FENCEPOST_FLIGHTS_BROKER` work as in the `flights` suite.
 
 use anyhow::bail;
 use blackbox::flights::broker::Kind;
@@ -14,15 +14,15 @@ const MANY_KILLS: usize = 20;
 /// Kills of the broker in every other group.
 const KILLS: usize = 6;
 
-fn pass(clients: &'static [Client], kills: usize) -> anyhow::Result<()> {
-    play(clients, kills, false)
+fn run_group(clients: &'static [Client], kills: usize) -> anyhow::Result<()> {
+    run_scenario(clients, kills, false)
 }
 
 #[expect(
     clippy::print_stdout,
     reason = "the seed, and what a run found, for who reads the log"
 )]
-fn play(clients: &'static [Client], kills: usize, is_rolling: bool) -> anyhow::Result<()> {
+fn run_scenario(clients: &'static [Client], kills: usize, is_rolling: bool) -> anyhow::Result<()> {
     let kind = Kind::from_env()?;
     let kills = match kind {
         Kind::Fencepost | Kind::Cluster => kills,
@@ -36,11 +36,11 @@ fn play(clients: &'static [Client], kills: usize, is_rolling: bool) -> anyhow::R
         is_rolling,
     };
     let dir = tempfile::Builder::new().prefix("groups-").tempdir()?;
-    let named = format!("{clients:?}, {kills} kills, FENCEPOST_FLIGHTS_SEED={seed}");
-    println!("{named}");
+    let label = format!("{clients:?}, {kills} kills, FENCEPOST_FLIGHTS_SEED={seed}");
+    println!("{label}");
     match run(kind, scenario, dir.path()) {
-        Ok(report) => println!("{named}: {report:?}"),
-        Err(error) => bail!("{named}, files in {}: {error:#}", dir.keep().display()),
+        Ok(report) => println!("{label}: {report:?}"),
+        Err(error) => bail!("{label}, files in {}: {error:#}", dir.keep().display()),
     }
     Ok(())
 }
@@ -48,93 +48,93 @@ fn play(clients: &'static [Client], kills: usize, is_rolling: bool) -> anyhow::R
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn librdkafka_cooperative_sticky() -> anyhow::Result<()> {
-    pass(&[Client::Rdkafka("cooperative-sticky")], MANY_KILLS)
+    run_group(&[Client::Rdkafka("cooperative-sticky")], MANY_KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn librdkafka_range() -> anyhow::Result<()> {
-    pass(&[Client::Rdkafka("range")], KILLS)
+    run_group(&[Client::Rdkafka("range")], KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn librdkafka_roundrobin() -> anyhow::Result<()> {
-    pass(&[Client::Rdkafka("roundrobin")], KILLS)
+    run_group(&[Client::Rdkafka("roundrobin")], KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn kcat() -> anyhow::Result<()> {
-    pass(&[Client::Kcat], KILLS)
+    run_group(&[Client::Kcat], KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn java_console() -> anyhow::Result<()> {
-    pass(&[Client::JavaConsole], KILLS)
+    run_group(&[Client::JavaConsole], KILLS)
 }
 
-/// A consumer that waits for its commits ends by an error that it does not know.
+/// This consumer commits synchronously, so an unexpected error code makes it exit.
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn java_cooperative_sticky() -> anyhow::Result<()> {
-    pass(&[Client::Java("cooperative-sticky")], MANY_KILLS)
+    run_group(&[Client::Java("cooperative-sticky")], MANY_KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn java_static_members() -> anyhow::Result<()> {
-    pass(&[Client::JavaStatic("range")], KILLS)
+    run_group(&[Client::JavaStatic("range")], KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn franz_go_static_members() -> anyhow::Result<()> {
-    pass(&[Client::FranzGoStatic("cooperative-sticky")], KILLS)
+    run_group(&[Client::FranzGoStatic("cooperative-sticky")], KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn franz_go_cooperative_sticky() -> anyhow::Result<()> {
-    pass(&[Client::FranzGo("cooperative-sticky")], MANY_KILLS)
+    run_group(&[Client::FranzGo("cooperative-sticky")], MANY_KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn franz_go_sticky() -> anyhow::Result<()> {
-    pass(&[Client::FranzGo("sticky")], KILLS)
+    run_group(&[Client::FranzGo("sticky")], KILLS)
 }
 
 /// Two implementations of one assignor in one group.
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn franz_go_and_librdkafka_range() -> anyhow::Result<()> {
-    pass(&[Client::FranzGo("range"), Client::Rdkafka("range")], KILLS)
+    run_group(&[Client::FranzGo("range"), Client::Rdkafka("range")], KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn kafka_python_range() -> anyhow::Result<()> {
-    pass(&[Client::KafkaPython("range")], MANY_KILLS)
+    run_group(&[Client::KafkaPython("range")], MANY_KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn kafka_python_sticky() -> anyhow::Result<()> {
-    pass(&[Client::KafkaPython("sticky")], KILLS)
+    run_group(&[Client::KafkaPython("sticky")], KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn aiokafka_roundrobin() -> anyhow::Result<()> {
-    pass(&[Client::Aiokafka("roundrobin")], MANY_KILLS)
+    run_group(&[Client::Aiokafka("roundrobin")], MANY_KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn kafkajs() -> anyhow::Result<()> {
-    pass(&[Client::Kafkajs], MANY_KILLS)
+    run_group(&[Client::Kafkajs], MANY_KILLS)
 }
 
 const JAVA: Client = Client::Java("consumer");
@@ -144,14 +144,14 @@ const FRANZ_GO: Client = Client::FranzGo("consumer");
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn three_clients_with_the_consumer_protocol() -> anyhow::Result<()> {
-    pass(&[JAVA, RDKAFKA, FRANZ_GO], MANY_KILLS)
+    run_group(&[JAVA, RDKAFKA, FRANZ_GO], MANY_KILLS)
 }
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
 fn eager_members_roll_to_the_consumer_protocol_and_back() -> anyhow::Result<()> {
     const OLD: [Client; 2] = [Client::Java("range"), Client::Rdkafka("range")];
-    play(
+    run_scenario(
         &[OLD[0], OLD[1], JAVA, RDKAFKA, OLD[0], OLD[1]],
         KILLS,
         true,
@@ -165,7 +165,7 @@ fn cooperative_members_roll_to_the_consumer_protocol_and_back() -> anyhow::Resul
         Client::Rdkafka("cooperative-sticky"),
         Client::Java("cooperative-sticky"),
     ];
-    play(
+    run_scenario(
         &[OLD[0], OLD[1], FRANZ_GO, JAVA, OLD[0], OLD[1]],
         KILLS,
         true,

@@ -1,5 +1,5 @@
-//! `fencepost group` beside Kafka's `kafka-consumer-groups`: on one broker both must say the same,
-//! and what one changes the other must see.
+//! Compares `fencepost group` with Kafka's `kafka-consumer-groups`: on one broker both must report
+//! the same state, and each must see the other's changes.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,14 +20,14 @@ const PARTITIONS: i32 = 3;
 /// Records of every partition: half of them two hours old, half of them one.
 const RECORDS: i64 = 10;
 const HOUR_MS: i64 = 3_600_000;
-/// Longer than the test takes, as nobody sends heartbeats.
+/// Longer than the test takes, because the member sends no heartbeats.
 const SESSION_MS: i32 = 1_500_000;
 
 /// One row of a table: cells by heading.
-type Line = BTreeMap<String, String>;
+type Row = BTreeMap<String, String>;
 
-/// A broker's clients.
-struct Bench {
+/// Runs both commands and a raw client against one broker.
+struct Fixture {
     address: String,
     runtime: Runtime,
     now_ms: i64,
@@ -43,7 +43,7 @@ fn now_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap()
 }
 
-impl Bench {
+impl Fixture {
     fn new(address: String) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -77,8 +77,8 @@ impl Bench {
                         records: (0..RECORDS / 2).map(|_| Record::value("x")).collect(),
                         ..BatchSpec::default()
                     };
-                    let answer = ops::produce(client, TOPIC, partition, spec.build()).await;
-                    assert_eq!(answer.unwrap().error_code, 0);
+                    let response = ops::produce(client, TOPIC, partition, spec.build()).await;
+                    assert_eq!(response.unwrap().error_code, 0);
                 }
             }
             for name in ["idle", "spare", "busy"] {
@@ -97,14 +97,14 @@ impl Bench {
             let mine = [(joined.member_id.clone(), all)];
             let synced = group::sync(client, "busy", &joined, &mine).await.unwrap();
             assert_eq!(synced.error_code, 0);
-            let who = (joined.member_id.as_str(), joined.generation_id);
-            let commit = group::commit(client, "busy", who, TOPIC, &[(0, 1), (1, 10)]);
+            let member = (joined.member_id.as_str(), joined.generation_id);
+            let commit = group::commit(client, "busy", member, TOPIC, &[(0, 1), (1, 10)]);
             commit.await.unwrap();
             joined
         })
     }
 
-    /// Committed offsets, asked for without either command.
+    /// Fetches the committed offsets with the raw client, independently of both commands.
     fn committed(&self, name: &str) -> Vec<i64> {
         self.raw(async |client| {
             group::committed(client, name, TOPIC, PARTITIONS)
@@ -113,17 +113,17 @@ impl Bench {
         })
     }
 
-    /// What Kafka's tool does and says.
+    /// Runs `kafka-consumer-groups`, and returns its output.
     fn java_output(&self, args: &[&str]) -> String {
         let mut command =
             java("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand").unwrap();
         command
             .args(["--bootstrap-server", &self.address])
             .args(args);
-        with_archive(command, |command| said(command, args, true).0)
+        with_archive(command, |command| run_command(command, args, true).0)
     }
 
-    fn java(&self, args: &[&str]) -> Vec<Line> {
+    fn java(&self, args: &[&str]) -> Vec<Row> {
         table(&self.java_output(args))
     }
 
@@ -131,18 +131,18 @@ impl Bench {
         let mut command = Command::new(binary().unwrap());
         command.args(["group", "--bootstrap-server", &self.address]);
         command.args(["--timeout", "60000"]);
-        said(command.args(args), args, succeeds)
+        run_command(command.args(args), args, succeeds)
     }
 
-    /// What `fencepost group` says, as JSON.
+    /// Runs `fencepost group`, and returns its JSON rows.
     fn ours(&self, args: &[&str]) -> Vec<Value> {
         let (out, _) = self.ours_output(&[args, &["--format", "json"]].concat(), true);
         serde_json::from_str(&out).unwrap()
     }
 }
 
-/// Runs the tool with the archive of its loaded classes, which the first run leaves in the cache:
-/// most of the tool's time is loading them. A JVM that can't use it goes without.
+/// Runs the tool with a class data sharing archive, which the first run saves in the cache, because
+/// class loading dominates its run time. A JVM that cannot use the archive ignores it.
 fn with_archive<T>(mut command: Command, run: impl FnOnce(&mut Command) -> T) -> T {
     let archive = cache_dir().join(format!("consumer-groups-{KAFKA_VERSION}.jsa"));
     let (option, made): (String, Option<PathBuf>) = if archive.is_file() {
@@ -162,7 +162,7 @@ fn with_archive<T>(mut command: Command, run: impl FnOnce(&mut Command) -> T) ->
     out
 }
 
-fn said(command: &mut Command, args: &[&str], succeeds: bool) -> (String, String) {
+fn run_command(command: &mut Command, args: &[&str], succeeds: bool) -> (String, String) {
     let Output {
         status,
         stdout,
@@ -176,8 +176,8 @@ fn said(command: &mut Command, args: &[&str], succeeds: bool) -> (String, String
     (out, err)
 }
 
-/// Every table in the text: a line that begins with GROUP or TOPIC names its columns.
-fn table(text: &str) -> Vec<Line> {
+/// Parses every table in the text. A line that begins with GROUP or TOPIC is a header.
+fn table(text: &str) -> Vec<Row> {
     let text = text.replace("COORDINATOR (ID)", "COORDINATOR ID");
     let mut headings: Vec<&str> = Vec::new();
     let mut rows = Vec::new();
@@ -194,8 +194,8 @@ fn table(text: &str) -> Vec<Line> {
 }
 
 /// The named cells of every row, sorted.
-fn cells(rows: &[Line], names: &[&str]) -> Vec<Vec<String>> {
-    let of = |row: &Line| {
+fn cells(rows: &[Row], names: &[&str]) -> Vec<Vec<String>> {
+    let of = |row: &Row| {
         let cell = |name: &&str| row.get(*name).cloned();
         let cells: Option<Vec<String>> = names.iter().map(cell).collect();
         cells.unwrap_or_else(|| panic!("{names:?} of {row:?}"))
@@ -203,7 +203,7 @@ fn cells(rows: &[Line], names: &[&str]) -> Vec<Vec<String>> {
     sorted(rows.iter().map(of).collect())
 }
 
-/// The named fields of every object, sorted, in the words of Kafka's tables: `-` is nothing.
+/// The named fields of every object, sorted. As in Kafka's tables, `-` means null or empty.
 fn fields(rows: &[Value], names: &[&str]) -> Vec<Vec<String>> {
     let word = |row: &Value, name: &str| match &row[name] {
         Value::Null => "-".to_owned(),
@@ -220,22 +220,22 @@ fn sorted(mut rows: Vec<Vec<String>>) -> Vec<Vec<String>> {
     rows
 }
 
-/// Lists and descriptions are the same.
-fn facts_agree(bench: &Bench, joined: &JoinGroupResponse) {
-    let listed = bench.java(&["--list", "--state"]);
-    let ours = bench.ours(&["list"]);
+/// Both commands list and describe the groups identically.
+fn listings_agree(fixture: &Fixture, joined: &JoinGroupResponse) {
+    let listed = fixture.java(&["--list", "--state"]);
+    let ours = fixture.ours(&["list"]);
     assert_eq!(
         cells(&listed, &["GROUP", "STATE"]),
         fields(&ours, &["group", "state"])
     );
     assert_eq!(ours.len(), 3, "{ours:?}");
-    let stable = bench.java(&["--list", "--state", "Stable"]);
+    let stable = fixture.java(&["--list", "--state", "Stable"]);
     assert_eq!(cells(&stable, &["GROUP"]), [["busy"]]);
-    let ours = bench.ours(&["list", "--state", "Stable"]);
+    let ours = fixture.ours(&["list", "--state", "Stable"]);
     assert_eq!(fields(&ours, &["group"]), [["busy"]]);
 
-    let described = bench.java(&["--describe", "--all-groups"]);
-    let ours = bench.ours(&["describe", "--all-groups"]);
+    let described = fixture.java(&["--describe", "--all-groups"]);
+    let ours = fixture.ours(&["describe", "--all-groups"]);
     let (names, keys) = (
         [
             "GROUP",
@@ -261,12 +261,12 @@ fn facts_agree(bench: &Bench, joined: &JoinGroupResponse) {
         ],
     );
     assert_eq!(cells(&described, &names), fields(&ours, &keys));
-    // Three assigned partitions of one, two committed of the other, one of the third.
+    // `busy` has three assigned partitions, `idle` two committed offsets, and `spare` one.
     assert_eq!(ours.len(), 6, "{ours:?}");
 
-    members_agree(bench, joined);
-    let states = bench.java(&["--describe", "--all-groups", "--state"]);
-    let ours = bench.ours(&["describe", "--all-groups", "--state"]);
+    members_agree(fixture, joined);
+    let states = fixture.java(&["--describe", "--all-groups", "--state"]);
+    let ours = fixture.ours(&["describe", "--all-groups", "--state"]);
     let names = [
         "GROUP",
         "COORDINATOR",
@@ -286,9 +286,9 @@ fn facts_agree(bench: &Bench, joined: &JoinGroupResponse) {
     assert_eq!(members, [["busy", "1"], ["idle", "0"], ["spare", "0"]]);
 }
 
-fn members_agree(bench: &Bench, joined: &JoinGroupResponse) {
-    let theirs = bench.java(&["--describe", "--group", "busy", "--members", "--verbose"]);
-    let ours = bench.ours(&["describe", "busy", "--members"]);
+fn members_agree(fixture: &Fixture, joined: &JoinGroupResponse) {
+    let theirs = fixture.java(&["--describe", "--group", "busy", "--members", "--verbose"]);
+    let ours = fixture.ours(&["describe", "busy", "--members"]);
     let names = ["GROUP", "CONSUMER-ID", "HOST", "CLIENT-ID", "#PARTITIONS"];
     let keys = ["group", "consumerId", "host", "clientId", "partitions"];
     assert_eq!(cells(&theirs, &names), fields(&ours, &keys));
@@ -296,7 +296,7 @@ fn members_agree(bench: &Bench, joined: &JoinGroupResponse) {
         fields(&ours, &["consumerId"]),
         [[joined.member_id.as_str()]]
     );
-    // One column is TOPIC:0,1,2; the other is a map.
+    // Kafka's tool prints TOPIC:0,1,2, and `fencepost group` prints a map.
     let assigned = cells(&theirs, &["CURRENT-ASSIGNMENT"]);
     let map = ours[0]["assignment"].as_object().unwrap();
     let words: Vec<String> = map
@@ -311,106 +311,118 @@ fn members_agree(bench: &Bench, joined: &JoinGroupResponse) {
 
 /// Which command makes a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Who {
+enum Tool {
     Java,
     Ours,
 }
 
-/// Both commands plan the same, and what `who` then does is what was planned.
-fn reset_agrees(bench: &Bench, scope: &[&str], strategy: &[&str], who: Who, planned: &[i64]) {
+/// Both commands plan the same reset, and executing it with `who` commits the planned offsets.
+fn reset_agrees(
+    fixture: &Fixture,
+    scope: &[&str],
+    strategy: &[&str],
+    executor: Tool,
+    planned: &[i64],
+) {
     let rest = [scope, strategy].concat();
     let java_base = ["--reset-offsets", "--group", "idle"];
     let ours_base = ["reset-offsets", "idle"];
-    let before = bench.committed("idle");
+    let before = fixture.committed("idle");
     let names = ["TOPIC", "PARTITION", "NEW-OFFSET"];
     let keys = ["topic", "partition", "newOffset"];
     let theirs = cells(
-        &bench.java(&[&java_base[..], &rest, &["--dry-run"]].concat()),
+        &fixture.java(&[&java_base[..], &rest, &["--dry-run"]].concat()),
         &names,
     );
-    let ours = bench.ours(&[&ours_base[..], &rest, &["--dry-run"]].concat());
+    let ours = fixture.ours(&[&ours_base[..], &rest, &["--dry-run"]].concat());
     assert_eq!(theirs, fields(&ours, &keys), "{strategy:?}");
     assert!(ours.iter().all(|row| row["committed"] == false));
-    assert_eq!(bench.committed("idle"), before, "{strategy:?}: a dry run");
-    let done = match who {
-        Who::Java => cells(
-            &bench.java(&[&java_base[..], &rest, &["--execute"]].concat()),
+    assert_eq!(fixture.committed("idle"), before, "{strategy:?}: a dry run");
+    let done = match executor {
+        Tool::Java => cells(
+            &fixture.java(&[&java_base[..], &rest, &["--execute"]].concat()),
             &names,
         ),
-        Who::Ours => {
-            let rows = bench.ours(&[&ours_base[..], &rest, &["--execute"]].concat());
+        Tool::Ours => {
+            let rows = fixture.ours(&[&ours_base[..], &rest, &["--execute"]].concat());
             assert!(rows.iter().all(|row| row["committed"] == true));
             fields(&rows, &keys)
         }
     };
     assert_eq!(done, theirs, "{strategy:?}: planned and done");
-    assert_eq!(bench.committed("idle"), planned, "{strategy:?}");
+    assert_eq!(fixture.committed("idle"), planned, "{strategy:?}");
 }
 
-fn resets_agree(bench: &Bench, dir: &Path) {
+fn resets_agree(fixture: &Fixture, dir: &Path) {
     let all = ["--topic", TOPIC];
-    reset_agrees(bench, &all, &["--to-latest"], Who::Ours, &[10, 10, 10]);
-    reset_agrees(bench, &all, &["--to-earliest"], Who::Java, &[0, 0, 0]);
-    reset_agrees(bench, &all, &["--to-offset", "7"], Who::Ours, &[7, 7, 7]);
+    reset_agrees(fixture, &all, &["--to-latest"], Tool::Ours, &[10, 10, 10]);
+    reset_agrees(fixture, &all, &["--to-earliest"], Tool::Java, &[0, 0, 0]);
+    reset_agrees(fixture, &all, &["--to-offset", "7"], Tool::Ours, &[7, 7, 7]);
     let two = ["--topic", "orders:0,1"];
-    reset_agrees(bench, &two, &["--shift-by", "-2"], Who::Java, &[5, 5, 7]);
-    reset_agrees(bench, &two, &["--shift-by", "9"], Who::Ours, &[10, 10, 7]);
+    reset_agrees(fixture, &two, &["--shift-by", "-2"], Tool::Java, &[5, 5, 7]);
+    reset_agrees(
+        fixture,
+        &two,
+        &["--shift-by", "9"],
+        Tool::Ours,
+        &[10, 10, 7],
+    );
     // Between the two halves of the records.
-    let minutes = |ago: i64| bench.now_ms - ago * 60_000;
+    let minutes = |ago: i64| fixture.now_ms - ago * 60_000;
     let time = datetime(minutes(90));
     reset_agrees(
-        bench,
+        fixture,
         &all,
         &["--to-datetime", &time],
-        Who::Java,
+        Tool::Java,
         &[5, 5, 5],
     );
     let all_topics = ["--all-topics"];
     let hours = ["--by-duration", "PT3H"];
-    reset_agrees(bench, &all_topics, &hours, Who::Ours, &[0, 0, 0]);
+    reset_agrees(fixture, &all_topics, &hours, Tool::Ours, &[0, 0, 0]);
     let file = dir.join("plan.csv");
     std::fs::write(&file, format!("{TOPIC},0,4\n{TOPIC},2,99\n")).unwrap();
     let from = ["--from-file", file.to_str().unwrap()];
-    reset_agrees(bench, &[], &from, Who::Java, &[4, 0, 10]);
-    reset_agrees(bench, &all, &["--to-current"], Who::Ours, &[4, 0, 10]);
+    reset_agrees(fixture, &[], &from, Tool::Java, &[4, 0, 10]);
+    reset_agrees(fixture, &all, &["--to-current"], Tool::Ours, &[4, 0, 10]);
 }
 
-/// The rows of a plan of several groups are the same; nothing is done.
-fn plans_agree(bench: &Bench, groups: &[&str], rest: &[&str]) -> Vec<Vec<String>> {
+/// Both commands plan the same reset of several groups in a dry run.
+fn plans_agree(fixture: &Fixture, groups: &[&str], rest: &[&str]) -> Vec<Vec<String>> {
     let named = groups.iter().flat_map(|group| ["--group", group]);
     let named: Vec<&str> = named.collect();
-    let theirs = bench.java(&[&["--reset-offsets"], &named[..], rest, &["--dry-run"]].concat());
-    let ours = bench.ours(&[&["reset-offsets"], groups, rest].concat());
+    let theirs = fixture.java(&[&["--reset-offsets"], &named[..], rest, &["--dry-run"]].concat());
+    let ours = fixture.ours(&[&["reset-offsets"], groups, rest].concat());
     let theirs = cells(&theirs, &["GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"]);
     let keys = ["group", "topic", "partition", "newOffset"];
     assert_eq!(theirs, fields(&ours, &keys), "{groups:?} {rest:?}");
     theirs
 }
 
-/// Plans of several groups, of what is committed alone, and as files.
-fn plans_of_groups_agree(bench: &Bench, dir: &Path) {
-    // One partition of one, three of the other.
+/// Compares plans for several groups, for committed partitions only, and exported to files.
+fn plans_of_groups_agree(fixture: &Fixture, dir: &Path) {
+    // `spare` has offsets for one partition, and `idle` for three.
     let both = ["idle", "spare"];
-    let latest = plans_agree(bench, &both, &["--all-topics", "--to-latest"]);
+    let latest = plans_agree(fixture, &both, &["--all-topics", "--to-latest"]);
     assert_eq!(latest.len(), 4, "{latest:?}");
-    plans_agree(bench, &both, &["--topic", "orders:0", "--to-earliest"]);
+    plans_agree(fixture, &both, &["--topic", "orders:0", "--to-earliest"]);
     // Beyond the end of the log.
-    bench.raw(async |client| {
+    fixture.raw(async |client| {
         let commit = group::commit(client, "spare", ("", -1), TOPIC, &[(0, 15)]);
         commit.await.unwrap();
     });
-    let current = plans_agree(bench, &["spare"], &["--topic", TOPIC, "--to-current"]);
+    let current = plans_agree(fixture, &["spare"], &["--topic", TOPIC, "--to-current"]);
     assert_eq!(current[0], ["spare", TOPIC, "0", "15"]);
     let names = ["PARTITION", "LEADER-EPOCH", "CURRENT-OFFSET", "LAG"];
     let keys = ["partition", "leaderEpoch", "currentOffset", "lag"];
     let theirs = cells(
-        &bench.java(&["--describe", "--group", "spare", "--offsets", "--verbose"]),
+        &fixture.java(&["--describe", "--group", "spare", "--offsets", "--verbose"]),
         &names,
     );
-    let ours = bench.ours(&["describe", "spare", "--offsets", "--verbose"]);
+    let ours = fixture.ours(&["describe", "spare", "--offsets", "--verbose"]);
     assert_eq!(theirs, fields(&ours, &keys));
     assert_eq!(theirs[0].last().unwrap(), "-5");
-    let (text, _) = bench.ours_output(&["describe", "spare", "--verbose"], true);
+    let (text, _) = fixture.ours_output(&["describe", "spare", "--verbose"], true);
     assert_eq!(cells(&table(&text), &names), theirs);
 
     let lines = |text: &str| {
@@ -422,26 +434,26 @@ fn plans_of_groups_agree(bench: &Bench, dir: &Path) {
     let plan = ["--all-topics", "--to-current", "--export"];
     for groups in [&["idle"][..], &both] {
         let named: Vec<&str> = groups.iter().flat_map(|g| ["--group", g]).collect();
-        let theirs = bench.java_output(&[&["--reset-offsets"], &named[..], &plan].concat());
-        let (ours, _) = bench.ours_output(&[&["reset-offsets"], groups, &plan].concat(), true);
+        let theirs = fixture.java_output(&[&["--reset-offsets"], &named[..], &plan].concat());
+        let (ours, _) = fixture.ours_output(&[&["reset-offsets"], groups, &plan].concat(), true);
         assert_eq!(lines(&ours), lines(&theirs), "{groups:?}");
         let file = dir.join("exported.csv");
         std::fs::write(&file, theirs).unwrap();
-        plans_agree(bench, groups, &["--from-file", file.to_str().unwrap()]);
+        plans_agree(fixture, groups, &["--from-file", file.to_str().unwrap()]);
     }
-    let (_, refused) = bench.ours_output(&["list", "--state", "Stabel"], false);
-    assert!(refused.contains("CompletingRebalance"), "{refused}");
-    // Of several, the ones that are there are shown and moved.
+    let (_, stderr) = fixture.ours_output(&["list", "--state", "Stabel"], false);
+    assert!(stderr.contains("CompletingRebalance"), "{stderr}");
+    // If the command fails for one of several groups, it still prints the others.
     let rest = ["--all-topics", "--to-earliest", "--format", "json"];
-    let (out, why) = bench.ours_output(
+    let (out, stderr) = fixture.ours_output(
         &[&["reset-offsets", "busy", "idle"][..], &rest].concat(),
         false,
     );
-    assert!(why.contains("group busy in state Stable"), "{why}");
+    assert!(stderr.contains("group busy in state Stable"), "{stderr}");
     let moved: Vec<Value> = serde_json::from_str(&out).unwrap();
     assert_eq!(moved.len(), 3, "{out}");
-    let (out, why) = bench.ours_output(&["describe", "nobody", "idle"], false);
-    assert!(why.contains("nobody does not exist"), "{why}");
+    let (out, stderr) = fixture.ours_output(&["describe", "nobody", "idle"], false);
+    assert!(stderr.contains("nobody does not exist"), "{stderr}");
     assert_eq!(table(&out).len(), 3, "{out}");
 }
 
@@ -470,50 +482,50 @@ fn datetime(ms: i64) -> String {
 
 #[test]
 #[ignore = "stage clients: needs real clients"]
-fn datetimes_are_civil() {
+fn datetime_formats_utc_calendar_dates() {
     assert_eq!(datetime(0), "1970-01-01T00:00:00.000");
     assert_eq!(datetime(951_782_399_999), "2000-02-28T23:59:59.999");
     assert_eq!(datetime(951_782_400_000), "2000-02-29T00:00:00.000");
     assert_eq!(datetime(1_735_689_599_001), "2024-12-31T23:59:59.001");
 }
 
-/// Deleting offsets and groups; a group with a member stays.
-fn deletions_agree(bench: &Bench) {
-    let text = bench.java_output(&["--delete-offsets", "--group", "idle", "--topic", "orders:1"]);
+/// Both commands delete offsets and groups, but not those of a group with a member.
+fn deletions_agree(fixture: &Fixture) {
+    let text = fixture.java_output(&["--delete-offsets", "--group", "idle", "--topic", "orders:1"]);
     let deleted = cells(&table(&text), &["TOPIC", "PARTITION", "STATUS"]);
     assert_eq!(deleted, [[TOPIC, "1", "Successful"]]);
-    assert_eq!(bench.committed("idle")[1], -1);
-    let left = fields(&bench.ours(&["describe", "idle"]), &["partition"]);
+    assert_eq!(fixture.committed("idle")[1], -1);
+    let left = fields(&fixture.ours(&["describe", "idle"]), &["partition"]);
     assert_eq!(left, [["0"], ["2"]]);
-    let deleted = bench.ours(&["delete-offsets", "idle", "--topic", "orders:0,2"]);
+    let deleted = fixture.ours(&["delete-offsets", "idle", "--topic", "orders:0,2"]);
     let keys = ["topic", "partition", "deleted"];
     let expected = [[TOPIC, "0", "true"], [TOPIC, "2", "true"]];
     assert_eq!(fields(&deleted, &keys), expected);
-    assert_eq!(bench.committed("idle"), [-1, -1, -1]);
+    assert_eq!(fixture.committed("idle"), [-1, -1, -1]);
     let subscribed = ["delete-offsets", "busy", "--topic", "orders:0"];
-    let (out, refused) = bench.ours_output(&subscribed, false);
-    assert!(refused.contains("(86)") && out.contains("false"), "{out}");
+    let (out, stderr) = fixture.ours_output(&subscribed, false);
+    assert!(stderr.contains("(86)") && out.contains("false"), "{out}");
 
-    let text = bench.java_output(&["--delete", "--group", "busy"]);
+    let text = fixture.java_output(&["--delete", "--group", "busy"]);
     assert!(text.contains("GroupNotEmptyException"), "{text}");
-    let (_, refused) = bench.ours_output(&["delete", "busy"], false);
-    assert!(refused.contains("(68)"), "{refused}");
-    let (_, refused) = bench.ours_output(&["delete", "nobody"], false);
-    assert!(refused.contains("(69)"), "{refused}");
+    let (_, stderr) = fixture.ours_output(&["delete", "busy"], false);
+    assert!(stderr.contains("(68)"), "{stderr}");
+    let (_, stderr) = fixture.ours_output(&["delete", "nobody"], false);
+    assert!(stderr.contains("(69)"), "{stderr}");
 
-    let text = bench.java_output(&["--delete", "--group", "idle"]);
+    let text = fixture.java_output(&["--delete", "--group", "idle"]);
     assert!(text.contains("successful"), "{text}");
-    assert_eq!(bench.committed("idle"), [-1, -1, -1]);
-    // One that can't be deleted does not keep the others.
+    assert_eq!(fixture.committed("idle"), [-1, -1, -1]);
+    // A group that cannot be deleted does not prevent deleting the others.
     let many = ["delete", "busy", "spare", "nobody", "--format", "json"];
-    let (out, refused) = bench.ours_output(&many, false);
-    assert!(refused.contains("(68)"), "{refused}");
+    let (out, stderr) = fixture.ours_output(&many, false);
+    assert!(stderr.contains("(68)"), "{stderr}");
     let deleted: Vec<Value> = serde_json::from_str(&out).unwrap();
     let expected = [["busy", "false"], ["nobody", "false"], ["spare", "true"]];
     assert_eq!(fields(&deleted, &["group", "deleted"]), expected);
-    let left = cells(&bench.java(&["--list", "--state"]), &["GROUP"]);
+    let left = cells(&fixture.java(&["--list", "--state"]), &["GROUP"]);
     assert_eq!(left, [["busy"]]);
-    assert_eq!(fields(&bench.ours(&["list"]), &["group"]), [["busy"]]);
+    assert_eq!(fields(&fixture.ours(&["list"]), &["group"]), [["busy"]]);
 }
 
 #[test]
@@ -525,18 +537,18 @@ fn kafka_consumer_groups_agrees_with_fencepost_group() {
         ..GatewayOptions::default()
     };
     let gateway = Gateway::start(&dir.path().join("data"), &options).unwrap();
-    let bench = Bench::new(gateway.address());
-    let joined = bench.fill();
-    facts_agree(&bench, &joined);
-    resets_agree(&bench, dir.path());
-    plans_of_groups_agree(&bench, dir.path());
-    deletions_agree(&bench);
+    let fixture = Fixture::new(gateway.address());
+    let joined = fixture.fill();
+    listings_agree(&fixture, &joined);
+    resets_agree(&fixture, dir.path());
+    plans_of_groups_agree(&fixture, dir.path());
+    deletions_agree(&fixture);
 }
 
-/// Neither command is a client of one broker only.
+/// `fencepost group` relies on nothing that is specific to Fencepost.
 #[test]
 #[ignore = "stage clients: needs real clients"]
-fn fencepost_group_is_a_client_of_apache_kafka() {
+fn fencepost_group_works_against_apache_kafka() {
     let options = OracleOptions {
         heap_mib: 512,
         // Records two hours old must not be deleted meanwhile.
@@ -544,14 +556,20 @@ fn fencepost_group_is_a_client_of_apache_kafka() {
         ..OracleOptions::default()
     };
     let node = KafkaNode::start(&options).unwrap();
-    let bench = Bench::new(node.address());
-    let joined = bench.fill();
-    facts_agree(&bench, &joined);
+    let fixture = Fixture::new(node.address());
+    let joined = fixture.fill();
+    listings_agree(&fixture, &joined);
     let all = ["--topic", TOPIC];
-    reset_agrees(&bench, &all, &["--to-offset", "7"], Who::Ours, &[7, 7, 7]);
+    reset_agrees(
+        &fixture,
+        &all,
+        &["--to-offset", "7"],
+        Tool::Ours,
+        &[7, 7, 7],
+    );
     let shift = ["--shift-by", "-2"];
-    reset_agrees(&bench, &["--all-topics"], &shift, Who::Ours, &[5, 5, 5]);
+    reset_agrees(&fixture, &["--all-topics"], &shift, Tool::Ours, &[5, 5, 5]);
     let dir = tempfile::tempdir().unwrap();
-    plans_of_groups_agree(&bench, dir.path());
-    deletions_agree(&bench);
+    plans_of_groups_agree(&fixture, dir.path());
+    deletions_agree(&fixture);
 }

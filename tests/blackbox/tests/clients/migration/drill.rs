@@ -148,7 +148,7 @@ fn an_input_file_that_would_be_misread_is_rejected() {
 
 #[test]
 #[ignore = "stage exactly-once: needs librdkafka"]
-fn offsets_outside_the_transaction_give_duplicates_again_and_again() {
+fn offsets_outside_the_transaction_cause_reproducible_duplicates() {
     let arguments = drill(
         "--preset kill-at-offset-commit --seed 2",
         "offsets-outside-transaction",

@@ -3,14 +3,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use blackbox::cluster::Cluster;
-use blackbox::flights::child::{Running, Streams, java, java_from, with};
-use blackbox::flights::wall::Deadline;
+use blackbox::flights::child::{ChildProcess, Streams, java, java_from, with_args};
+use blackbox::flights::deadline::Deadline;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::{Log, command, expect, expect_text, spawn};
 use blackbox::oracle::class_path;
 use blackbox::process::{cache_dir, repository};
 use blackbox::raw::batch::BatchSpec;
-use blackbox::raw::route::{self, Duty};
+use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, group, ops, txn};
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -29,7 +29,7 @@ fn lines(range: std::ops::Range<u32>) -> String {
 /// Writes one record to partition 0 of `txns` in a new transaction, which stays open.
 async fn begin(client: &mut RawClient, id: &str) -> (i64, i16) {
     txn::await_coordinator(client, id).await.unwrap();
-    let session = txn::begin_all(client, &[id.to_owned()], 600_000)
+    let session = txn::init_producer_ids(client, &[id.to_owned()], 600_000)
         .await
         .unwrap()[0];
     let batch = BatchSpec {
@@ -184,7 +184,7 @@ async fn kafka_is_mirrored_into_three_brokers_through_kills() {
 
 #[tokio::test]
 #[ignore = "stage kafka: needs Apache Kafka and kcat"]
-async fn slow_tiered_storage_costs_a_compacted_topic_no_records() {
+async fn mirror_loses_no_compacted_records_with_slow_tiered_storage() {
     let dir = tempfile::tempdir().unwrap();
     let plugin = dir.path().join("plugin");
     let mut javac = Command::new("javac");
@@ -230,10 +230,10 @@ async fn slow_tiered_storage_costs_a_compacted_topic_no_records() {
         );
     }
     let client = &mut RawClient::connect(from).await.unwrap();
-    let mut pace = tokio::time::interval(Duration::from_millis(200));
+    let mut ticker = tokio::time::interval(Duration::from_millis(200));
     let offloaded = async {
         while local_starts(client).await.iter().any(|offset| *offset <= 0) {
-            pace.tick().await;
+            ticker.tick().await;
         }
     };
     let offloaded = tokio::time::timeout(Duration::from_mins(3), offloaded).await;
@@ -270,7 +270,7 @@ async fn local_starts(client: &mut RawClient) -> Vec<i64> {
 
 #[tokio::test]
 #[ignore = "stage clients: needs a JVM and kcat"]
-async fn consumers_of_imported_batches_outlast_a_failover_without_a_reset() {
+async fn consumers_of_imported_batches_survive_failover_without_reset() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster =
         Cluster::start(&dir.path().join("data"), |_| GatewayOptions::default()).unwrap();
@@ -308,7 +308,7 @@ async fn consumers_of_imported_batches_outlast_a_failover_without_a_reset() {
         assert_eq!(lines.take(2).collect::<Vec<_>>(), ["1", "2"]);
     }
     cluster
-        .kill(route::find(to, Duty::Partition("t", 0)).await.unwrap().0)
+        .kill(route::find(to, Role::Partition("t", 0)).await.unwrap().0)
         .unwrap();
     cluster.await_takeover().unwrap();
     let more = log.rest().records("a=3");
@@ -343,17 +343,18 @@ fn kafka_streams_stops_on_kafka_and_resumes_on_fencepost() {
             .display()
             .to_string();
         let program = java_from(&cache_dir().join("clients/java"), "WordCounts").unwrap();
-        let program = with(program, [broker, "counter", &state, "words", "counts"]);
-        let mut program = Running::start("counter", program, Streams::Fed, dir.path()).unwrap();
+        let program = with_args(program, [broker, "counter", &state, "words", "counts"]);
+        let mut program =
+            ChildProcess::start("counter", program, Streams::StdinPiped, dir.path()).unwrap();
         run(command(""), &format!("produce words -b {broker}"), &words);
         eventually("all is counted", || counts(broker).lines().count() >= total);
         drop(program.take_stdin().unwrap());
         program
-            .finish(Deadline::after(Duration::from_mins(2)))
+            .wait_for_success(Deadline::after(Duration::from_mins(2)))
             .unwrap();
     };
     count_on(from, 2_000);
-    // Its group has this input left to do, and stays until the session has timed out.
+    // The group has not consumed this input, and keeps its member until the session times out.
     run(command(""), &format!("produce words -b {from}"), &words);
     let promote = format!("mirror --from {from} --to {to} --promote");
     eventually("the cut-over", || {

@@ -23,7 +23,7 @@ fn kafka(properties: &[(&str, &str)]) -> KafkaNode {
     KafkaNode::start(&options).unwrap()
 }
 
-/// Runs a program that must succeed, and returns its output. `arguments` are split at blanks.
+/// Runs a program that must succeed, and returns its output. `arguments` are split at spaces.
 #[track_caller]
 pub(crate) fn run(mut command: Command, arguments: &str, input: &str) -> String {
     command

@@ -140,7 +140,7 @@ fn every_mechanism_and_store_format_connects() {
     ] {
         expect(0, &list(address, &lines));
     }
-    for (address, lines, code, said) in [
+    for (address, lines, code, message) in [
         (
             &sasl,
             trusted.replace("=pw", "=wrong"),
@@ -165,7 +165,7 @@ fn every_mechanism_and_store_format_connects() {
             "wrong password",
         ),
     ] {
-        expect_text(code, &list(address, &lines), &[said]);
+        expect_text(code, &list(address, &lines), &[message]);
     }
 
     list(&sasl, trusted);

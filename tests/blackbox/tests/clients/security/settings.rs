@@ -20,7 +20,7 @@ fn the_broker_reports_settings_that_it_would_merge_or_ignore() {
     let own = "listener.name.ssl.ssl";
     let trusted = format!("{own}.truststore.certificates={}", text("absent-ca.crt"));
     let key = format!("{own}.keystore.key={}", text("v1.key"));
-    for (lines, code, said) in [
+    for (lines, code, message) in [
         (&*trusted, 2, "because ssl.truststore.certificates is set"),
         (&format!("{trusted}|{own}.truststore.location="), 0, ""),
         (&key, 2, "because ssl.keystore.key is set"),
@@ -55,7 +55,7 @@ fn the_broker_reports_settings_that_it_would_merge_or_ignore() {
             "refers to a group",
         ),
     ] {
-        expect_text(code, &check(lines), &[said]);
+        expect_text(code, &check(lines), &[message]);
     }
 }
 
@@ -84,7 +84,7 @@ fn commands_apply_or_reject_each_tls_and_sasl_setting() {
     expect(3, &list("ssl.cipher.suites=TLS_AES_256_GCM_SHA384"));
     let sasl = "security.protocol=SASL_SSL|sasl.mechanism=SCRAM-SHA-256|\
                 sasl.jaas.config=m required username=a password=b";
-    for (lines, said) in [
+    for (lines, message) in [
         ("ssl.enabled.protocols=TLSv1.1", "TLSv1.2 or TLSv1.3"),
         ("ssl.cipher.suites=HIGH:!aNULL", "TLS_AES_256_GCM_SHA384"),
         ("ssl.crl.location=@ca.crt", "ssl.crl.location is not"),
@@ -98,6 +98,6 @@ fn commands_apply_or_reject_each_tls_and_sasl_setting() {
             "handler.class is not",
         ),
     ] {
-        expect_text(2, &list(lines), &[said]);
+        expect_text(2, &list(lines), &[message]);
     }
 }

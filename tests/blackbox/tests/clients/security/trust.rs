@@ -101,7 +101,7 @@ fn check_clients(files: &Certificates, secured: &Secured) {
 
 #[test]
 #[ignore = "stage security: needs openssl"]
-fn only_a_ca_issues_client_certificates_and_other_entries_match_themselves() {
+fn non_ca_trust_store_entries_match_only_themselves() {
     let files = Certificates::new();
     let expired = repository().join("tests/fixtures/expired.pem");
     let expired = expired.to_str().unwrap();

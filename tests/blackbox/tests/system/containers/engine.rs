@@ -9,7 +9,7 @@ use blackbox::process::{cache_dir, read_line, repository};
 use blackbox::wallclock::poll_until;
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_mins(5);
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Copies the container files, with the binary under test in place of the compiler's output.
 const PREPARE: &str = r#"
@@ -46,7 +46,7 @@ impl Engine {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let pid = read_line(script.stdout.as_mut().unwrap(), PATIENCE).unwrap();
+        let pid = read_line(script.stdout.as_mut().unwrap(), TIMEOUT).unwrap();
         let engine = Self { script, pid, dir };
         engine.run(PREPARE);
         engine
@@ -56,7 +56,7 @@ impl Engine {
         let script = format!("source \"$0/environment\"; cd \"$0/project\"; umask 22; {script}");
         Command::new("nsenter")
             .args(["--target", &self.pid, "--net", "--mount", "--pid"])
-            .args(["timeout", "--signal=KILL", &PATIENCE.as_secs().to_string()])
+            .args(["timeout", "--signal=KILL", &TIMEOUT.as_secs().to_string()])
             .args(["bash", "-eo", "pipefail", "-c", &script])
             .arg(self.dir.path())
             .env_clear()
@@ -79,7 +79,7 @@ impl Engine {
         self.run(&format!(
             "rm -f ../status; ({command} >&2 || echo failed) > ../status 2>> ../log &"
         ));
-        let is_up = poll_until(PATIENCE, Duration::from_millis(500), || {
+        let is_up = poll_until(TIMEOUT, Duration::from_millis(500), || {
             let status = fs::read(self.dir.path().join("status")).unwrap_or_default();
             assert!(status.is_empty(), "{command} failed");
             let healthy = self.run("docker ps --quiet --filter health=healthy");

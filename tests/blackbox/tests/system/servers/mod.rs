@@ -17,7 +17,7 @@ use tempfile::TempDir;
 struct Setup {
     server: Arc<Server>,
     dir: TempDir,
-    /// Of the data directory `data`.
+    /// The store's name on the server, derived from the data directory `data`.
     name: String,
     url: String,
 }
@@ -77,7 +77,7 @@ impl Setup {
         );
     }
 
-    /// What both stores do. Leaves a stopped broker's data with the topic `t`.
+    /// The checks common to both stores. Leaves a stopped broker's data with the topic `t`.
     fn serves_and_guards_its_data(&self) {
         let mut broker = self.start(&self.url, credentials());
         broker.command("topic create t -p 1", "").unwrap();

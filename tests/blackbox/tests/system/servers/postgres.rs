@@ -17,8 +17,8 @@ use super::Setup;
 
 #[track_caller]
 fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    let (patience, pace) = (Duration::from_mins(1), Duration::from_millis(50));
-    assert!(poll_until(patience, pace, condition), "{what}");
+    let (timeout, interval) = (Duration::from_mins(1), Duration::from_millis(50));
+    assert!(poll_until(timeout, interval, condition), "{what}");
 }
 
 #[track_caller]

@@ -1,4 +1,4 @@
-//! A data directory and a store on a server, of which one was lost or has gone back in time.
+//! Recovery after the data directory or the remote store was lost or rolled back.
 
 use std::path::Path;
 use std::process::Command;
@@ -39,8 +39,8 @@ fn assert_offline(broker: &Gateway, cause: &str) {
         let log = broker.log().unwrap();
         log.contains(cause) && log.contains("store recover")
     };
-    let pace = Duration::from_millis(20);
-    assert!(poll_until(Duration::from_mins(1), pace, is_logged));
+    let interval = Duration::from_millis(20);
+    assert!(poll_until(Duration::from_mins(1), interval, is_logged));
     assert!(ready.body.contains(cause), "{}", ready.body);
 }
 
@@ -48,7 +48,9 @@ fn assert_offline(broker: &Gateway, cause: &str) {
 async fn leave_open(broker: &Gateway) -> i64 {
     let mut client = RawClient::connect(&broker.address()).await.unwrap();
     let ids = ["left-open".to_owned()];
-    let (id, epoch) = txn::begin_all(&mut client, &ids, 600_000).await.unwrap()[0];
+    let (id, epoch) = txn::init_producer_ids(&mut client, &ids, 600_000)
+        .await
+        .unwrap()[0];
     let batch = BatchSpec {
         producer_id: id,
         producer_epoch: epoch,
@@ -89,7 +91,7 @@ async fn a_lost_data_directory_is_rebuilt(product: Product) {
     broker.command("produce t -p 0 --txn x", "a\n").unwrap();
     let used = leave_open(&broker).await;
     it.recover(1, "--execute", "running");
-    // The store's owner is now higher than that of a new data directory.
+    // A restart raises the store's owner epoch above that of a new data directory.
     broker.stop().unwrap();
     broker.restart().unwrap();
     broker.process().kill().unwrap();
@@ -121,14 +123,14 @@ async fn a_lost_data_directory_is_rebuilt(product: Product) {
     assert_eq!(read(&broker, "t -p 0"), "0:a,3:b,");
 }
 
-async fn a_store_that_went_back_is_offline_until_the_loss_is_accepted(product: Product) {
+async fn rolled_back_store_is_offline_until_the_loss_is_accepted(product: Product) {
     let it = Setup::new(product);
     let mut broker = it.broker();
     broker.command("topic create t -p 1", "").unwrap();
     broker.command("produce t", "a\nb\n").unwrap();
     it.copy_store("data", "standby");
     broker.command("produce t", "lost\n").unwrap();
-    // A snapshot covers the first lost record, and only the count of commits the second.
+    // A snapshot reveals the first lost record. Only the commit count reveals the second.
     broker.stop().unwrap();
     broker.restart().unwrap();
     broker.command("produce t", "lost\n").unwrap();
@@ -196,14 +198,14 @@ async fn a_lost_data_directory_is_rebuilt_from_s3() {
 
 #[tokio::test]
 #[ignore = "stage servers: needs PostgreSQL"]
-async fn a_database_that_went_back_is_offline_until_the_loss_is_accepted() {
-    a_store_that_went_back_is_offline_until_the_loss_is_accepted(Product::Postgres).await;
+async fn rolled_back_database_is_offline_until_the_loss_is_accepted() {
+    rolled_back_store_is_offline_until_the_loss_is_accepted(Product::Postgres).await;
 }
 
 #[tokio::test]
 #[ignore = "stage stores: needs MinIO"]
-async fn a_bucket_that_went_back_is_offline_until_the_loss_is_accepted() {
-    a_store_that_went_back_is_offline_until_the_loss_is_accepted(Product::Minio).await;
+async fn rolled_back_bucket_is_offline_until_the_loss_is_accepted() {
+    rolled_back_store_is_offline_until_the_loss_is_accepted(Product::Minio).await;
 }
 
 #[tokio::test]
@@ -228,7 +230,7 @@ async fn an_old_backup_of_the_data_directory_is_offline_until_it_is_recovered() 
     broker.restart().unwrap();
     assert_offline(&broker, "older than the store");
     broker.stop().unwrap();
-    // Without counts, as after an upgrade, the unknown topic shows it.
+    // Without commit counts, as after an upgrade, the unknown topic reveals the rollback.
     std::fs::remove_dir_all(data.join("__store/commits")).unwrap();
     it.rejects(1, ("data", &it.url), &[], "lacks, such as later-0");
     it.recover(0, "--execute", "the store has later transactions");
@@ -291,7 +293,7 @@ fn an_old_backup_of_a_clusters_directory_stays_offline_through_restarts() {
     stop_all(&mut cluster);
     copy(&backup, &data);
 
-    // Each lone start takes every shard over, and so raises their epochs past the store's.
+    // A broker that starts alone takes over every shard, raising the epochs past the store's.
     for id in (0..3).cycle().take(15) {
         let broker = &mut cluster.brokers[id];
         broker.restart().unwrap();

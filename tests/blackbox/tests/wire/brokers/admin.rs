@@ -3,7 +3,7 @@
 use blackbox::raw::group;
 use serde_json::{Value, json};
 
-use super::{Three, eventually};
+use super::{ThreeBrokers, eventually};
 
 fn column(rows: &Value, field: &str) -> Vec<Value> {
     rows.as_array()
@@ -15,11 +15,11 @@ fn column(rows: &Value, field: &str) -> Vec<Value> {
 
 #[tokio::test]
 async fn a_stuck_transaction_is_found_and_aborted_through_any_broker() {
-    let mut three = Three::start().await;
+    let mut three = ThreeBrokers::start().await;
     let mut ids = Vec::new();
     for broker in 0..3 {
         let id = three.name_on(broker).await;
-        three.open(&id, &[0, 1, 2]).await;
+        three.open_txn(&id, &[0, 1, 2]).await;
         ids.push(id);
     }
     let (first, lso) = (
@@ -79,7 +79,7 @@ async fn a_stuck_transaction_is_found_and_aborted_through_any_broker() {
 
     // While its coordinator is down, a transaction is not reported as hanging.
     let lso = format!("topics/t/partitions/{}/lso", three.led_by(0).await);
-    let holder = |three: &Three| three.get(0, &lso)["holder"].take();
+    let holder = |three: &ThreeBrokers| three.get(0, &lso)["holder"].take();
     eventually("the abort completes", || {
         holder(&three)["transactionalId"] == ids[1]
     });

@@ -1,23 +1,23 @@
 //! The console's API responds for the whole cluster through any broker.
 
 use blackbox::raw::group;
-use blackbox::raw::route::Duty;
+use blackbox::raw::route::Role;
 use serde_json::json;
 
-use super::Three;
-use crate::console::each;
+use super::ThreeBrokers;
 use crate::console::events::Stream;
+use crate::console::pluck;
 use crate::kit::get;
 
 #[tokio::test]
 async fn findings_lag_and_events_span_the_brokers() {
-    let three = Three::start().await;
+    let three = ThreeBrokers::start().await;
     let admin = |id: usize| three.cluster.brokers[id].admin_address();
     let (id, readers) = (three.name_on(0).await, three.name_on(1).await);
     let mut stream = Stream::open(&admin(2), "", "");
     assert_eq!(stream.take(1), ["ready"]);
-    three.open(&id, &[0, 1, 2]).await;
-    let coordinator = &mut three.connect(Duty::Group(&readers)).await;
+    three.open_txn(&id, &[0, 1, 2]).await;
+    let coordinator = &mut three.connect(Role::Group(&readers)).await;
     group::commit(coordinator, &readers, ("", -1), "t", &[(0, 0), (2, 0)])
         .await
         .unwrap();
@@ -29,11 +29,11 @@ async fn findings_lag_and_events_span_the_brokers() {
     );
     for broker in 0..3 {
         let found = three.get(broker, "stuck?min_age_ms=0")["findings"].take();
-        assert_eq!(each(&found, "heldBack"), json!([3]));
-        assert_eq!(each(&found[0]["groups"], "heldBack"), json!([2]));
+        assert_eq!(pluck(&found, "heldBack"), json!([3]));
+        assert_eq!(pluck(&found[0]["groups"], "heldBack"), json!([2]));
         assert_eq!(three.get(broker, "topics")["topics"][0]["heldBack"], 3);
         assert_eq!(
-            each(&three.get(broker, "groups")["groups"], "lag"),
+            pluck(&three.get(broker, "groups")["groups"], "lag"),
             json!([2])
         );
         assert_eq!(
@@ -41,9 +41,9 @@ async fn findings_lag_and_events_span_the_brokers() {
             1
         );
         let lanes = three.get(broker, &format!("transactions/{id}/timeline"))["lanes"].take();
-        assert_eq!(each(&lanes, "firstOffset"), json!([0, 0, 0]));
+        assert_eq!(pluck(&lanes, "firstOffset"), json!([0, 0, 0]));
         let records = three.get(broker, "topics/t/partitions/1/records")["records"].take();
-        assert_eq!(each(&records, "status"), json!(["open"]));
+        assert_eq!(pluck(&records, "status"), json!(["open"]));
         let page = get(&admin(broker), "/ui/cluster").body;
         assert!(page.contains("Fault injection is active.") && page.contains("Broker 1, fault 1"));
     }

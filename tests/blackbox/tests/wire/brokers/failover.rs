@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use blackbox::flights::wall::pause;
-use blackbox::raw::route::Duty;
+use blackbox::flights::deadline::pause;
+use blackbox::raw::route::Role;
 use blackbox::raw::{group, ops, txn};
 
-use super::Three;
+use super::ThreeBrokers;
 use crate::kit::P;
 use crate::txn_apis;
 
 #[tokio::test]
 async fn state_survives_a_kill_of_the_controller_and_a_rolling_restart() {
-    let mut three = Three::start().await;
+    let mut three = ThreeBrokers::start().await;
     let dead = three.cluster.controller().unwrap();
     let (name, partition) = (three.name_on(dead).await, three.led_by(dead).await);
     let mut client = three.broker(dead).await;
@@ -28,7 +28,7 @@ async fn state_survives_a_kill_of_the_controller_and_a_rolling_restart() {
     group::sync(&mut client, &name, &joined, &assigned)
         .await
         .unwrap();
-    let session = three.open(&name, &[0, 1, 2]).await;
+    let session = three.open_txn(&name, &[0, 1, 2]).await;
 
     three.cluster.kill(dead).unwrap();
     three.cluster.await_takeover().unwrap();
@@ -40,15 +40,15 @@ async fn state_survives_a_kill_of_the_controller_and_a_rolling_restart() {
 
     assert_eq!(three.produce(partition, P(pid, epoch, 0, 2)).await, (0, 0));
     assert_eq!(three.produce(partition, P(pid, epoch, 2, 1)).await, (0, 3));
-    let mut coordinator = three.connect(Duty::Group(&name)).await;
-    let beat = group::heartbeat(
+    let mut coordinator = three.connect(Role::Group(&name)).await;
+    let heartbeat = group::heartbeat(
         &mut coordinator,
         &name,
         &joined.member_id,
         joined.generation_id,
     );
-    assert_eq!(beat.await.unwrap(), 0);
-    let mut coordinator = three.connect(Duty::Txn(&name)).await;
+    assert_eq!(heartbeat.await.unwrap(), 0);
+    let mut coordinator = three.connect(Role::Txn(&name)).await;
     assert_eq!(
         txn_apis::end(&mut coordinator, &name, session, true, 5)
             .await
@@ -63,8 +63,9 @@ async fn state_survives_a_kill_of_the_controller_and_a_rolling_restart() {
 /// To the brokers this is the same as a volume that does not respond.
 #[tokio::test]
 async fn a_stall_of_all_brokers_moves_nothing() {
-    let mut three = Three::start().await;
-    let slots = |three: &Three| three.cluster.status().unwrap()["members"][1]["txnSlots"].take();
+    let mut three = ThreeBrokers::start().await;
+    let slots =
+        |three: &ThreeBrokers| three.cluster.status().unwrap()["members"][1]["txnSlots"].take();
     let before = slots(&three);
     (0..3).for_each(|id| three.cluster.pause(id).unwrap());
     pause(Duration::from_secs(3));
@@ -76,10 +77,10 @@ async fn a_stall_of_all_brokers_moves_nothing() {
 }
 
 #[tokio::test]
-async fn a_sequence_number_reused_after_an_abort_is_rejected_across_brokers_and_takeovers() {
-    let mut three = Three::start().await;
+async fn sequence_reuse_after_abort_is_rejected_across_brokers_and_takeovers() {
+    let mut three = ThreeBrokers::start().await;
     let (id, partition) = (three.name_on(1).await, three.led_by(2).await);
-    let session = three.open(&id, &[partition]).await;
+    let session = three.open_txn(&id, &[partition]).await;
     let request = |sequence| {
         let mut batch = P(session.0, session.1, sequence, 1).spec();
         batch.attributes = txn::TRANSACTIONAL;
@@ -88,8 +89,8 @@ async fn a_sequence_number_reused_after_an_abort_is_rejected_across_brokers_and_
     let (mut coordinator, mut leader) = (three.broker(1).await, three.broker(2).await);
     let ended = txn_apis::end(&mut coordinator, &id, session, false, 3).await;
     assert_eq!(ended.0, 0);
-    let of = [("t", &[partition][..])];
-    let added = txn_apis::add(&mut coordinator, &id, session, &of, 3).await;
+    let to_add = [("t", &[partition][..])];
+    let added = txn_apis::add(&mut coordinator, &id, session, &to_add, 3).await;
     assert_eq!(added, [0]);
     let response = txn_apis::produce(&mut leader, &request(0), 9).await;
     assert_eq!(response[0].error_code, 59);
@@ -98,7 +99,7 @@ async fn a_sequence_number_reused_after_an_abort_is_rejected_across_brokers_and_
     three.cluster.await_takeover().unwrap();
     let mut code = 6;
     for _ in 0..10_000 {
-        let mut leader = three.connect(Duty::Partition("t", partition)).await;
+        let mut leader = three.connect(Role::Partition("t", partition)).await;
         code = txn_apis::produce(&mut leader, &request(0), 9).await[0].error_code;
         if code != 6 {
             break;

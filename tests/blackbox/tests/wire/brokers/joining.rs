@@ -10,14 +10,14 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::raw::ops;
 use serde_json::{Value, json};
 
-use super::{Three, eventually, options};
+use super::{ThreeBrokers, eventually, options};
 use crate::kit::get;
 
 fn read(data: &Path, name: &str) -> Value {
     serde_json::from_slice(&std::fs::read(data.join("__cluster").join(name)).unwrap()).unwrap()
 }
 
-fn with(arguments: &str) -> GatewayOptions {
+fn options_with(arguments: &str) -> GatewayOptions {
     let mut options = options(0);
     options.args = arguments.split_whitespace().map(str::to_owned).collect();
     options
@@ -27,7 +27,7 @@ fn with(arguments: &str) -> GatewayOptions {
 fn an_incompatible_broker_stops_before_it_registers() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    let mut first = Gateway::start(&data, &with("")).unwrap();
+    let mut first = Gateway::start(&data, &options_with("")).unwrap();
     let other = "--override listeners=OTHER://127.0.0.1:0 \
                  --override listener.security.protocol.map=OTHER:PLAINTEXT";
     for (arguments, why) in [
@@ -49,11 +49,14 @@ fn an_incompatible_broker_stops_before_it_registers() {
             "its listeners are named PLAINTEXT, but this broker's are named OTHER",
         ),
     ] {
-        let error = Gateway::start(&data, &with(&format!("--broker-id 1 {arguments}")));
+        let error = Gateway::start(&data, &options_with(&format!("--broker-id 1 {arguments}")));
         let error = format!("{:#}", error.unwrap_err());
         assert!(error.contains(why), "{arguments}: {error}");
     }
-    let error = format!("{:#}", Gateway::start(&data, &with("")).unwrap_err());
+    let error = format!(
+        "{:#}",
+        Gateway::start(&data, &options_with("")).unwrap_err()
+    );
     assert!(error.contains("already running"), "{error}");
     for name in ["brokers/kaas-1.json", "owners/broker-1", "secret.json"] {
         assert!(!data.join("__cluster").join(name).exists(), "{name}");
@@ -65,12 +68,12 @@ fn an_incompatible_broker_stops_before_it_registers() {
 
 #[tokio::test]
 async fn every_broker_routes_and_forwards() {
-    let three = Three::start().await;
+    let three = ThreeBrokers::start().await;
     let data = three.dir.path().join("data");
     assert_eq!(read(&data, "cluster.json")["version"], 2);
     let secret = std::fs::metadata(data.join("__cluster/secret.json")).unwrap();
     assert_eq!(secret.permissions().mode() & 0o777, 0o600);
-    let (pid, _) = three.open("open", &[0]).await;
+    let (pid, _) = three.open_txn("open", &[0]).await;
     for id in 0..3 {
         three.led_by(id).await;
         let mut client = three.broker(id).await;
@@ -88,8 +91,8 @@ async fn every_broker_routes_and_forwards() {
                 .contains(&size)
         );
         // Every reported replica describes the producers of a partition, as Kafka's tools expect.
-        let asked = format!("txn describe-producers --topic t --partition 0 --broker-id {id}");
-        assert!(three.command(0, &asked).contains(&pid.to_string()));
+        let describe = format!("txn describe-producers --topic t --partition 0 --broker-id {id}");
+        assert!(three.command(0, &describe).contains(&pid.to_string()));
         let elsewhere = three.led_by((id + 1) % 3).await;
         let response = ops::produce(&mut client, "t", elsewhere, crate::kit::plain(1)).await;
         assert_eq!(response.unwrap().error_code, 6);
@@ -109,7 +112,7 @@ async fn every_broker_routes_and_forwards() {
     assert_eq!(three.command(2, "consume auto -c 31").lines().count(), 31);
     three.command(2, "topic delete auto");
     assert!(!three.command(1, "topic list").contains("auto"));
-    strangers_are_disconnected(&three);
+    assert_unauthenticated_peers_are_closed(&three);
     three.cluster.await_balance().unwrap();
 }
 
@@ -138,7 +141,7 @@ fn connect_to_peer_port(status: &Value) -> TcpStream {
 fn idle_connections_do_not_block_the_peer_port() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    let brokers = ["", "--broker-id 1"].map(|it| Gateway::start(&data, &with(it)).unwrap());
+    let brokers = ["", "--broker-id 1"].map(|it| Gateway::start(&data, &options_with(it)).unwrap());
     let status = || get(&brokers[0].admin_address(), "/api/v1/cluster").json();
     eventually("the peer port opens", || {
         status()["members"][0]["peer"].is_string()
@@ -156,7 +159,7 @@ fn idle_connections_do_not_block_the_peer_port() {
     brokers[1].command("topic create forwarded", "").unwrap();
 }
 
-fn strangers_are_disconnected(three: &Three) {
+fn assert_unauthenticated_peers_are_closed(three: &ThreeBrokers) {
     let status = three.cluster.status().unwrap();
     let wrong_secret = [hello(&status), frame(&[7; 32])].concat();
     // None of these connections receives more than the challenge.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::GatewayOptions;
 use blackbox::raw::batch::BatchSpec;
-use blackbox::raw::route::{self, Duty};
+use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, ops, txn};
 use blackbox::wallclock::poll_until;
 use serde_json::Value;
@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use crate::kit::{P, get};
 use crate::txn_apis::{self, Session};
 
-struct Three {
+struct ThreeBrokers {
     cluster: Cluster,
     dir: TempDir,
 }
@@ -45,7 +45,7 @@ fn eventually(what: &str, condition: impl FnMut() -> bool) {
     assert!(held, "{what}");
 }
 
-impl Three {
+impl ThreeBrokers {
     /// Starts the cluster with a topic `t` that has one partition on each broker.
     async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
@@ -63,21 +63,21 @@ impl Three {
             .unwrap()
     }
 
-    async fn owner(&self, duty: Duty<'_>) -> usize {
+    async fn owner(&self, duty: Role<'_>) -> usize {
         route::find(&self.cluster.bootstrap(), duty)
             .await
             .unwrap()
             .0
     }
 
-    async fn connect(&self, duty: Duty<'_>) -> RawClient {
+    async fn connect(&self, duty: Role<'_>) -> RawClient {
         self.broker(self.owner(duty).await).await
     }
 
     /// The partition of `t` that a broker leads.
     async fn led_by(&self, id: usize) -> i32 {
         for partition in 0..3 {
-            if self.owner(Duty::Partition("t", partition)).await == id {
+            if self.owner(Role::Partition("t", partition)).await == id {
                 return partition;
             }
         }
@@ -88,8 +88,8 @@ impl Three {
     async fn name_on(&self, id: usize) -> String {
         for name in (0..1_000).map(|n| format!("name-{n}")) {
             if (
-                self.owner(Duty::Txn(&name)).await,
-                self.owner(Duty::Group(&name)).await,
+                self.owner(Role::Txn(&name)).await,
+                self.owner(Role::Group(&name)).await,
             ) == (id, id)
             {
                 return name;
@@ -99,14 +99,14 @@ impl Three {
     }
 
     /// Opens a transaction with one record on each of these partitions of `t`.
-    async fn open(&self, id: &str, partitions: &[i32]) -> Session {
-        let session = txn_apis::begin(&mut self.connect(Duty::Txn(id)).await, id).await;
+    async fn open_txn(&self, id: &str, partitions: &[i32]) -> Session {
+        let session = txn_apis::new_session(&mut self.connect(Role::Txn(id)).await, id).await;
         let batch = BatchSpec {
             attributes: txn::TRANSACTIONAL,
             ..P(session.0, session.1, 0, 1).spec()
         };
         for partition in partitions {
-            let mut leader = self.connect(Duty::Partition("t", *partition)).await;
+            let mut leader = self.connect(Role::Partition("t", *partition)).await;
             let request = txn::produce_request(id, "t", *partition, batch.build());
             assert_eq!(
                 txn_apis::produce(&mut leader, &request, 12).await[0].error_code,
@@ -120,7 +120,7 @@ impl Three {
     /// `NOT_LEADER_OR_FOLLOWER (6)`.
     async fn produce(&self, partition: i32, batch: P) -> (i16, i64) {
         for _ in 0..10_000 {
-            let mut leader = self.connect(Duty::Partition("t", partition)).await;
+            let mut leader = self.connect(Role::Partition("t", partition)).await;
             let response = ops::produce(&mut leader, "t", partition, batch.batch())
                 .await
                 .unwrap();

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use blackbox::raw::route::Duty;
+use blackbox::raw::route::Role;
 use blackbox::raw::{fetch, group, ops};
 
-use super::{Three, eventually};
+use super::{ThreeBrokers, eventually};
 use crate::kit::P;
 use crate::txn_apis::{self, markers};
 
@@ -13,10 +13,10 @@ const HOLD: &str = r#"{"kind":"hold-markers"}"#;
 
 #[tokio::test]
 async fn a_replaced_broker_returns_no_old_offset_to_waiting_reads() {
-    let mut three = Three::start().await;
+    let mut three = ThreeBrokers::start().await;
     let (group, partition) = (three.name_on(1).await, three.led_by(1).await);
-    let commit = async |three: &Three, offset| {
-        let mut coordinator = three.connect(Duty::Group(&group)).await;
+    let commit = async |three: &ThreeBrokers, offset| {
+        let mut coordinator = three.connect(Role::Group(&group)).await;
         group::commit(&mut coordinator, &group, ("", -1), "t", &[(0, offset)])
             .await
             .unwrap();
@@ -50,12 +50,12 @@ async fn a_replaced_broker_returns_no_old_offset_to_waiting_reads() {
 
 #[tokio::test]
 async fn a_recreated_topic_inherits_no_marker() {
-    let mut three = Three::start().await;
+    let mut three = ThreeBrokers::start().await;
     let controller = three.cluster.controller().unwrap();
-    let (behind, coordinator) = ((controller + 1) % 3, (controller + 2) % 3);
+    let (lagging, coordinator) = ((controller + 1) % 3, (controller + 2) % 3);
     let id = three.name_on(coordinator).await;
-    let session = three.open(&id, &[0, 1, 2]).await;
-    three.cluster.pause(behind).unwrap();
+    let session = three.open_txn(&id, &[0, 1, 2]).await;
+    three.cluster.pause(lagging).unwrap();
     let mut client = three.broker(coordinator).await;
     assert_eq!(txn_apis::end(&mut client, &id, session, true, 5).await.0, 0);
     ops::delete_topic(&mut client, "t").await.unwrap();
@@ -63,7 +63,7 @@ async fn a_recreated_topic_inherits_no_marker() {
     ops::create_topic(&mut client, "t", 3, &[]).await.unwrap();
     three.cluster.heal().unwrap();
     three.cluster.await_takeover().unwrap();
-    let state = || three.get(behind, &format!("transactions/{id}"))["state"].take();
+    let state = || three.get(lagging, &format!("transactions/{id}"))["state"].take();
     eventually("the commit completes", || state() == "CompleteCommit");
     for partition in 0..3 {
         assert_eq!(three.produce(partition, P(-1, -1, -1, 1)).await, (0, 0));
@@ -71,21 +71,21 @@ async fn a_recreated_topic_inherits_no_marker() {
 }
 
 #[tokio::test]
-async fn an_abort_is_rejected_while_a_commit_is_owed_whatever_the_former_coordinator_says() {
-    let mut three = Three::start().await;
+async fn abort_is_rejected_during_pending_commit_despite_stale_coordinator() {
+    let mut three = ThreeBrokers::start().await;
     let (id, partition) = (three.name_on(1).await, three.led_by(2).await);
-    let session = three.open(&id, &[partition]).await;
+    let session = three.open_txn(&id, &[partition]).await;
     three.cluster.pause(1).unwrap();
     three.cluster.await_takeover().unwrap();
     for broker in [0, 2] {
         assert_eq!(three.post(broker, "faults", HOLD).0, 201);
     }
-    let mut coordinator = three.connect(Duty::Txn(&id)).await;
+    let mut coordinator = three.connect(Role::Txn(&id)).await;
     coordinator
         .send(&txn_apis::end_request(&id, session, true), 5)
         .await
         .unwrap();
-    let state = |three: &Three| three.get(0, &format!("transactions/{id}"))["state"].take();
+    let state = |three: &ThreeBrokers| three.get(0, &format!("transactions/{id}"))["state"].take();
     eventually("the commit is decided", || state(&three) == "PrepareCommit");
     let mut leader = three.broker(2).await;
     three.cluster.heal().unwrap();

@@ -8,7 +8,7 @@ use blackbox::raw::{RawClient, ops};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::{ended, fencepost, interrupt, start, write};
+use super::{fencepost, interrupt, start, wait_for_exit, write};
 use crate::kit::{P, Target, now_ms, produce_request};
 use crate::txn_apis::{self, Session};
 
@@ -17,7 +17,7 @@ async fn consume(target: &Target, args: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn records_are_printed_as_they_were_asked_for() {
+async fn output_follows_the_format_options() {
     let target = Target::shared();
     let mut client = target.with_topic("cli-formats", 1).await;
     let now = now_ms();
@@ -70,7 +70,7 @@ impl FromText for Bytes {
 }
 
 #[tokio::test]
-async fn reading_starts_and_stops_where_it_was_told() {
+async fn offset_options_set_the_start_and_end() {
     let target = Target::shared();
     let mut client = target.with_topic("cli-spans", 2).await;
     let old = now_ms() - 3_600_000;
@@ -106,13 +106,13 @@ async fn reading_starts_and_stops_where_it_was_told() {
     let mut all: Vec<i32> = all.lines().map(|line| line.parse().unwrap()).collect();
     all.sort_unstable();
     assert_eq!(all, [0, 1, 2, 3, 4, 5, 10, 11, 12]);
-    for (args, says) in [
+    for (args, fragment) in [
         (&["cli-spans", "-p", "0", "-o", "7"][..], "which has 0 to 6"),
         (&["cli-spans", "-p", "2", "-e"], "are 0 to 1"),
         (&["cli-nowhere", "-e"], "(3)"),
     ] {
-        let complaint = fencepost(&target, "consume", args).await.failed(1);
-        assert!(complaint.contains(says), "{args:?}: {complaint}");
+        let stderr = fencepost(&target, "consume", args).await.failed(1);
+        assert!(stderr.contains(fragment), "{args:?}: {stderr}");
     }
 }
 
@@ -127,7 +127,7 @@ async fn send(client: &mut RawClient, topic: &str, id: &str, session: Session, v
 }
 
 #[tokio::test]
-async fn transactions_are_seen_by_isolation() {
+async fn isolation_level_selects_the_visible_records() {
     let target = Target::shared();
     target.with_topic("cli-txns", 1).await;
     let topic = "cli-txns";
@@ -139,9 +139,12 @@ async fn transactions_are_seen_by_isolation() {
         ("cli-no", Some(false)),
         ("cli-open", None),
     ] {
-        let session = txn_apis::begin(&mut client, id).await;
-        let of = [(topic, &[0][..])];
-        assert_eq!(txn_apis::add(&mut client, id, session, &of, 3).await, [0]);
+        let session = txn_apis::new_session(&mut client, id).await;
+        let to_add = [(topic, &[0][..])];
+        assert_eq!(
+            txn_apis::add(&mut client, id, session, &to_add, 3).await,
+            [0]
+        );
         send(&mut client, topic, id, session, id).await;
         if let Some(commit) = commit {
             let ended = txn_apis::end(&mut client, id, session, commit, 3).await;
@@ -194,7 +197,7 @@ fn lines(child: &mut Child) -> BufReader<std::process::ChildStdout> {
 }
 
 #[tokio::test]
-async fn what_comes_later_is_printed_at_once_until_an_interrupt() {
+async fn new_records_are_printed_immediately_until_interrupt() {
     let target = Target::shared();
     let mut client = target.with_topic("cli-follow", 1).await;
     write(&mut client, "cli-follow", 0, &["first"]).await;
@@ -205,11 +208,11 @@ async fn what_comes_later_is_printed_at_once_until_an_interrupt() {
     assert_eq!(line(&mut printed), "second\n");
     interrupt(&child);
     assert_eq!(line(&mut printed), "");
-    assert_eq!(ended(child).await.code, Some(0));
+    assert_eq!(wait_for_exit(child).await.code, Some(0));
 }
 
 #[tokio::test]
-async fn a_reader_that_has_seen_enough_ends_it() {
+async fn closed_stdout_ends_consume_successfully() {
     let target = Target::shared();
     let mut client = target.with_topic("cli-head", 1).await;
     let value = "x".repeat(1_000);
@@ -220,12 +223,12 @@ async fn a_reader_that_has_seen_enough_ends_it() {
     let mut printed = lines(&mut child);
     assert_eq!(line(&mut printed).len(), 1_001);
     drop(printed);
-    let said = ended(child).await;
-    assert_eq!((said.code, said.err.as_str()), (Some(0), ""));
+    let output = wait_for_exit(child).await;
+    assert_eq!((output.code, output.err.as_str()), (Some(0), ""));
 }
 
 #[tokio::test]
-async fn a_reader_that_is_slow_gets_every_line_though_interrupted() {
+async fn slow_reader_gets_whole_lines_after_interrupt() {
     let target = Target::shared();
     let mut client = target.with_topic("cli-slow", 1).await;
     // More than fits into a pipe.
@@ -247,11 +250,11 @@ async fn a_reader_that_is_slow_gets_every_line_though_interrupted() {
         count += 1;
     }
     assert!(count <= 2_000, "{count}");
-    assert_eq!(ended(child).await.code, Some(0));
+    assert_eq!(wait_for_exit(child).await.code, Some(0));
 }
 
 #[tokio::test]
-async fn a_broker_that_comes_back_is_read_on() {
+async fn consume_resumes_after_a_broker_crash() {
     let target = Target::start(&[]);
     let mut client = target.with_topic("cli-back", 1).await;
     write(&mut client, "cli-back", 0, &["before"]).await;
@@ -264,12 +267,12 @@ async fn a_broker_that_comes_back_is_read_on() {
     write(&mut client, "cli-back", 0, &["after"]).await;
     assert_eq!(line(&mut printed), "after\n");
     interrupt(&child);
-    assert_eq!(ended(child).await.code, Some(0));
+    assert_eq!(wait_for_exit(child).await.code, Some(0));
 }
 
 /// The records are deleted while the command is blocked on a full stdout pipe.
 #[tokio::test]
-async fn a_reader_that_the_log_left_behind_says_what_there_is() {
+async fn out_of_range_error_reports_the_available_offsets() {
     let target = Target::shared();
     let mut client = target.with_topic("cli-behind", 1).await;
     let value = "z".repeat(1_000);
@@ -280,12 +283,12 @@ async fn a_reader_that_the_log_left_behind_says_what_there_is() {
     let mut printed = lines(&mut child);
     assert_eq!(line(&mut printed).len(), 1_001);
     // One Fetch response holds only some of the records, but more than fit into the pipe.
-    let deleted = crate::trimming::delete(&mut client, 2, "cli-behind", &[(0, -1)]).await;
+    let deleted = crate::trimming::delete_records(&mut client, 2, "cli-behind", &[(0, -1)]).await;
     assert_eq!(deleted, [(0, 0, 2_000)]);
     while !line(&mut printed).is_empty() {}
-    let complaint = ended(child).await.failed(1);
+    let stderr = wait_for_exit(child).await.failed(1);
     assert!(
-        complaint.contains("which has 2000 to 2000"),
-        "consume said: {complaint}"
+        stderr.contains("which has 2000 to 2000"),
+        "consume said: {stderr}"
     );
 }

@@ -6,10 +6,10 @@ use blackbox::gatewayproc::binary;
 use blackbox::process::free_port;
 use blackbox::raw::group;
 
-use super::{Said, command, fencepost, run, write};
+use super::{CommandOutput, command, fencepost, run, write};
 use crate::kit::Target;
 
-async fn with_file(target: &Target, verb: &str, args: &str, content: &str) -> Said {
+async fn with_file(target: &Target, verb: &str, args: &str, content: &str) -> CommandOutput {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, content).unwrap();
     let mut args: Vec<&str> = args.split(' ').collect();
@@ -52,13 +52,13 @@ async fn a_plan_is_applied_whole_or_not_at_all() {
         ("rs;0;7\n", 7),
         ("rs,0,99999\n", 9),
     ] {
-        let said = reset(content).await;
+        let output = reset(content).await;
         assert_eq!(
-            said.err.contains("99999 is out of range for rs-0"),
+            output.err.contains("99999 is out of range for rs-0"),
             offset == 9,
-            "{said:?}"
+            "{output:?}"
         );
-        said.ok();
+        output.ok();
         assert_eq!(
             group::committed(&mut client, "plan", "rs", 1)
                 .await
@@ -130,14 +130,14 @@ async fn a_byte_order_mark_is_stripped() {
     .await;
     assert_eq!(sizes.ok(), "a\r||b\r|");
     let json = "\u{feff}{\"partitions\":[{\"topic\":\"bom\",\"partition\":0,\"offset\":2}]}";
-    let said = with_file(
+    let output = with_file(
         &target,
         "topic",
         "delete-records --dry-run --format json --offset-json-file",
         json,
     )
     .await;
-    assert_eq!(said.rows()[0]["lowWatermark"], 2);
+    assert_eq!(output.rows()[0]["lowWatermark"], 2);
 }
 
 #[tokio::test]

@@ -21,13 +21,13 @@ use crate::kit::{Target, now_ms};
 
 /// The exit code, stdout and stderr of a command.
 #[derive(Debug)]
-struct Said {
+struct CommandOutput {
     code: Option<i32>,
     out: String,
     err: String,
 }
 
-impl Said {
+impl CommandOutput {
     fn new(output: Output) -> Self {
         Self {
             code: output.status.code(),
@@ -67,7 +67,7 @@ fn command(target: &Target, verb: &str, args: &[&str]) -> Command {
 }
 
 /// Runs a command to completion with `input` on stdin.
-async fn run(mut command: Command, input: impl Into<Vec<u8>>) -> Said {
+async fn run(mut command: Command, input: impl Into<Vec<u8>>) -> CommandOutput {
     let input = input.into();
     let run = move || {
         let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -77,12 +77,12 @@ async fn run(mut command: Command, input: impl Into<Vec<u8>>) -> Said {
         let feed = std::thread::spawn(move || drop(stdin.write_all(&input)));
         let output = child.wait_with_output().unwrap();
         feed.join().unwrap();
-        Said::new(output)
+        CommandOutput::new(output)
     };
     tokio::task::spawn_blocking(run).await.unwrap()
 }
 
-async fn fencepost(target: &Target, verb: &str, args: &[&str]) -> Said {
+async fn fencepost(target: &Target, verb: &str, args: &[&str]) -> CommandOutput {
     run(command(target, verb, args), "").await
 }
 
@@ -93,8 +93,8 @@ fn start(target: &Target, verb: &str, args: &[&str]) -> Child {
     piped.stderr(Stdio::piped()).spawn().unwrap()
 }
 
-async fn ended(child: Child) -> Said {
-    let wait = move || Said::new(child.wait_with_output().unwrap());
+async fn wait_for_exit(child: Child) -> CommandOutput {
+    let wait = move || CommandOutput::new(child.wait_with_output().unwrap());
     tokio::task::spawn_blocking(wait).await.unwrap()
 }
 
@@ -114,15 +114,15 @@ async fn write(client: &mut RawClient, topic: &str, partition: i32, values: &[&s
             .collect(),
         ..BatchSpec::default()
     };
-    let answer = blackbox::raw::ops::produce(client, topic, partition, spec.build()).await;
-    assert_eq!(answer.unwrap().error_code, 0);
+    let response = blackbox::raw::ops::produce(client, topic, partition, spec.build()).await;
+    assert_eq!(response.unwrap().error_code, 0);
 }
 
 #[tokio::test]
-async fn a_broker_that_is_not_there_or_silent_has_a_code_of_its_own() {
-    let nobody = free_port().unwrap();
+async fn unreachable_and_silent_brokers_have_distinct_exit_codes() {
+    let unused_port = free_port().unwrap();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let gone = format!("127.0.0.1:{}", nobody.number());
+    let gone = format!("127.0.0.1:{}", unused_port.number());
     let silent_at = silent.local_addr().unwrap().to_string();
     for verb in [
         &["topic", "list"][..],
@@ -134,16 +134,16 @@ async fn a_broker_that_is_not_there_or_silent_has_a_code_of_its_own() {
             command
                 .args(verb)
                 .args(["-b", address, "--timeout", timeout]);
-            let complaint = run(command, "x\n").await.failed(code);
-            assert!(complaint.contains(address.as_str()), "{complaint}");
+            let stderr = run(command, "x\n").await.failed(code);
+            assert!(stderr.contains(address.as_str()), "{stderr}");
         }
     }
 }
 
 #[tokio::test]
-async fn wrong_arguments_are_named_with_what_is_allowed() {
+async fn invalid_argument_errors_list_the_allowed_values() {
     let target = Target::shared();
-    for (args, says) in [
+    for (args, fragment) in [
         (&["topic", "create"][..], "<TOPICS>"),
         (&["topic", "create", "t", "-p", "0"], "1.."),
         (&["topic", "create", "t", "-c", "x"], "KEY=VALUE"),
@@ -167,7 +167,7 @@ async fn wrong_arguments_are_named_with_what_is_allowed() {
         (&["produce", "t", "-l", "/no/such/file"], "/no/such/file"),
     ] {
         let [verb, rest @ ..] = args else { panic!() };
-        let complaint = fencepost(&target, verb, rest).await.failed(2);
-        assert!(complaint.contains(says), "{args:?}: {complaint}");
+        let stderr = fencepost(&target, verb, rest).await.failed(2);
+        assert!(stderr.contains(fragment), "{args:?}: {stderr}");
     }
 }

@@ -5,10 +5,10 @@ use std::io::Write;
 use blackbox::raw::ops;
 use serde_json::{Value, json};
 
-use super::{command, ended, fencepost, interrupt, run, start};
-use crate::kit::{Target, end_of};
+use super::{command, fencepost, interrupt, run, start, wait_for_exit};
+use crate::kit::{Target, end_offset};
 
-async fn produce(target: &Target, args: &[&str], input: &str) -> super::Said {
+async fn produce(target: &Target, args: &[&str], input: &str) -> super::CommandOutput {
     run(command(target, "produce", args), input).await
 }
 
@@ -70,7 +70,7 @@ async fn lines_become_records_with_sequence_numbers() {
 /// The keys' non-negative murmur2 hashes are 479470107, 1173551340 and 1357151166, taken modulo
 /// five partitions.
 #[tokio::test]
-async fn records_of_a_key_go_where_kafkas_producer_puts_them() {
+async fn keys_are_partitioned_like_the_java_producer() {
     let target = Target::shared();
     target.with_topic("cli-keys", 5).await;
     produce(
@@ -92,23 +92,23 @@ async fn records_of_a_key_go_where_kafkas_producer_puts_them() {
     .await;
     to.ok();
     assert_eq!(read(&target, &["cli-keys", "-p", "3", "-e"]).await, "9\n");
-    let complaint = produce(&target, &["cli-keys", "-p", "5"], "x\n")
+    let stderr = produce(&target, &["cli-keys", "-p", "5"], "x\n")
         .await
         .failed(1);
-    assert!(complaint.contains("are 0 to 4"), "{complaint}");
+    assert!(stderr.contains("are 0 to 4"), "{stderr}");
 }
 
 #[tokio::test]
-async fn a_topic_that_is_not_there_is_made_as_for_any_producer() {
+async fn missing_topic_is_auto_created() {
     let target = Target::shared();
     produce(&target, &["cli-auto", "-q"], "x\n").await.ok();
     assert_eq!(read(&target, &["cli-auto", "-e"]).await, "x\n");
-    let complaint = produce(&target, &["no/slash"], "x\n").await.failed(1);
-    assert!(complaint.contains("(17)"), "{complaint}");
+    let stderr = produce(&target, &["no/slash"], "x\n").await.failed(1);
+    assert!(stderr.contains("(17)"), "{stderr}");
 }
 
 #[tokio::test]
-async fn batches_that_a_topic_does_not_take_are_halved_and_single_records_refused() {
+async fn oversized_batch_is_split_and_oversized_record_is_rejected() {
     let target = Target::shared();
     let configs = [("max.message.bytes", "1000")];
     let mut client = target.with_configs("cli-small", 1, &configs).await;
@@ -118,17 +118,17 @@ async fn batches_that_a_topic_does_not_take_are_halved_and_single_records_refuse
         .ok();
     assert_eq!(read(&target, &["cli-small", "-e"]).await, line.repeat(100));
     let input = format!("good\n{}\nnever\n", "z".repeat(2_000));
-    let said = produce(&target, &["cli-small"], &input).await;
-    assert_eq!(said.code, Some(1));
-    let complaint = &said.err;
-    assert!(complaint.contains("(10)") && complaint.contains("record 2 was not written"));
-    assert!(complaint.contains("records acknowledged: 1"), "{complaint}");
+    let output = produce(&target, &["cli-small"], &input).await;
+    assert_eq!(output.code, Some(1));
+    let stderr = &output.err;
+    assert!(stderr.contains("(10)") && stderr.contains("record 2 was not written"));
+    assert!(stderr.contains("records acknowledged: 1"), "{stderr}");
     assert!(
-        said.out.contains("cli-small  0          1 "),
+        output.out.contains("cli-small  0          1 "),
         "{}",
-        said.out
+        output.out
     );
-    assert_eq!(end_of(&mut client, "cli-small").await, 101);
+    assert_eq!(end_offset(&mut client, "cli-small").await, 101);
 }
 
 #[tokio::test]
@@ -152,14 +152,17 @@ async fn a_transaction_is_committed_at_the_end_or_aborted() {
     let mut printed: Vec<&str> = printed.lines().collect();
     printed.sort_unstable();
     assert_eq!(printed, ["1", "2", "3", "4"]);
-    let fate = read(&target, &["cli-whole", "-e", "--txn", "-f", "%x\\n"]).await;
-    assert!(fate.lines().all(|line| line == "committed"), "{fate}");
+    let outcomes = read(&target, &["cli-whole", "-e", "--txn", "-f", "%x\\n"]).await;
+    assert!(
+        outcomes.lines().all(|line| line == "committed"),
+        "{outcomes}"
+    );
 
     let input = format!("a:5\na:{}\n", "z".repeat(2_000));
-    let complaint = produce(&target, &args, &input).await.failed(1);
+    let stderr = produce(&target, &args, &input).await.failed(1);
     assert!(
-        complaint.contains("(10)") && complaint.contains("was aborted"),
-        "{complaint}"
+        stderr.contains("(10)") && stderr.contains("was aborted"),
+        "{stderr}"
     );
     assert_eq!(read(&target, &["cli-whole", "-e"]).await.lines().count(), 4);
 
@@ -180,9 +183,9 @@ async fn a_transaction_is_committed_at_the_end_or_aborted() {
     await_end(&mut client, "cli-whole", before + 1).await;
     interrupt(&child);
     let stdin = child.stdin.take();
-    let complaint = ended(child).await.failed(1);
+    let stderr = wait_for_exit(child).await.failed(1);
     drop(stdin);
-    assert!(complaint.contains("was aborted"), "{complaint}");
+    assert!(stderr.contains("was aborted"), "{stderr}");
     assert_eq!(read(&target, &["cli-whole", "-e"]).await.lines().count(), 4);
 
     let nothing = produce(&target, &["cli-whole", "--txn", "cli-none", "-q"], "").await;
@@ -191,10 +194,10 @@ async fn a_transaction_is_committed_at_the_end_or_aborted() {
 
 /// Waits until the end offset of partition 0 reaches `end`.
 async fn await_end(client: &mut blackbox::raw::RawClient, topic: &str, end: i64) {
-    let mut pace = tokio::time::interval(std::time::Duration::from_millis(20));
+    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(20));
     for _ in 0..1_500 {
-        pace.tick().await;
-        if end_of(client, topic).await >= end {
+        ticker.tick().await;
+        if end_offset(client, topic).await >= end {
             return;
         }
     }
@@ -202,7 +205,7 @@ async fn await_end(client: &mut blackbox::raw::RawClient, topic: &str, end: i64)
 }
 
 #[tokio::test]
-async fn what_was_read_before_an_interrupt_is_written() {
+async fn lines_read_before_an_interrupt_are_produced() {
     let target = Target::shared();
     let mut client = target.with_topic("cli-typed", 1).await;
     let mut child = start(&target, "produce", &["cli-typed"]);
@@ -210,9 +213,9 @@ async fn what_was_read_before_an_interrupt_is_written() {
     stdin.write_all(b"one\ntwo\nhalf a li").unwrap();
     await_end(&mut client, "cli-typed", 2).await;
     interrupt(&child);
-    let said = ended(child).await.ok();
+    let output = wait_for_exit(child).await.ok();
     drop(stdin);
-    assert!(said.contains("cli-typed  0          2 "), "{said}");
+    assert!(output.contains("cli-typed  0          2 "), "{output}");
     assert_eq!(read(&target, &["cli-typed", "-e"]).await, "one\ntwo\n");
 }
 
@@ -235,13 +238,13 @@ async fn a_transaction_outlives_the_broker() {
     target.kill_and_restart();
     stdin.write_all(b"two\n").unwrap();
     drop(stdin);
-    ended(child).await.ok();
+    wait_for_exit(child).await.ok();
     let printed = read(&target, &["cli-outlives", "-e"]).await;
     assert_eq!(printed, "one\ntwo\n");
 }
 
 #[tokio::test]
-async fn a_broker_that_dies_makes_it_fail_and_one_that_comes_back_does_not() {
+async fn produce_fails_only_if_the_broker_stays_down() {
     let target = Target::start(&[]);
     let mut client = target.with_topic("cli-killed", 1).await;
     let args = ["cli-killed", "--timeout", "60000", "-q"];
@@ -252,7 +255,7 @@ async fn a_broker_that_dies_makes_it_fail_and_one_that_comes_back_does_not() {
     target.kill_and_restart();
     stdin.write_all(b"two\n").unwrap();
     drop(stdin);
-    ended(child).await.ok();
+    wait_for_exit(child).await.ok();
     assert_eq!(read(&target, &["cli-killed", "-e"]).await, "one\ntwo\n");
 
     let mut child = start(&target, "produce", &["cli-killed", "--timeout", "20000"]);
@@ -263,16 +266,16 @@ async fn a_broker_that_dies_makes_it_fail_and_one_that_comes_back_does_not() {
     target.process(|process| process.kill().unwrap());
     stdin.write_all(b"four\n").unwrap();
     drop(stdin);
-    let said = ended(child).await;
-    assert_eq!(said.code, Some(3), "{}", said.err);
+    let output = wait_for_exit(child).await;
+    assert_eq!(output.code, Some(3), "{}", output.err);
     // The first record was written, but the kill may have come before its acknowledgement.
-    let says = |record: &str, acknowledged: &str| {
-        said.err.contains(record) && said.err.contains(acknowledged)
+    let reports = |record: &str, acknowledged: &str| {
+        output.err.contains(record) && output.err.contains(acknowledged)
     };
     assert!(
-        says("record 2 may have been written", "records acknowledged: 1")
-            || says("record 1 may have been written", "records acknowledged: 0"),
+        reports("record 2 may have been written", "records acknowledged: 1")
+            || reports("record 1 may have been written", "records acknowledged: 0"),
         "{}",
-        said.err
+        output.err
     );
 }

@@ -13,7 +13,7 @@ const OFFSETS: &str = "org.apache.kafka.tools.GetOffsetShell";
 
 #[tokio::test]
 #[ignore = "stage kafka: needs a JVM"]
-async fn what_one_makes_the_other_sees() {
+async fn topic_commands_agree_with_kafka_tools() {
     let target = Target::shared();
     let mut client = target.connect().await;
     let args = [
@@ -95,7 +95,7 @@ fn is_java_id(head: &str) -> bool {
 
 #[tokio::test]
 #[ignore = "stage kafka: needs a JVM"]
-async fn configs_and_partitions_are_altered_or_nothing_is() {
+async fn alter_changes_configs_and_partitions_or_neither() {
     let target = Target::shared();
     let mut client = target.with_topic("cli-alter", 2).await;
     let set = [
@@ -129,9 +129,9 @@ async fn configs_and_partitions_are_altered_or_nothing_is() {
     assert!(ours.lines().any(|found| found == line), "{ours}");
 
     // The config is valid but the partition count is not, so neither is changed.
-    let refused = ["alter", "cli-alter", "-s", "max.message.bytes=1", "-p", "2"];
-    let complaint = fencepost(&target, "topic", &refused).await.failed(1);
-    assert!(complaint.contains("(37)"), "{complaint}");
+    let rejected = ["alter", "cli-alter", "-s", "max.message.bytes=1", "-p", "2"];
+    let stderr = fencepost(&target, "topic", &rejected).await.failed(1);
+    assert!(stderr.contains("(37)"), "{stderr}");
     assert!(
         tool(&target, CONFIGS, describe)
             .await
@@ -149,27 +149,27 @@ async fn configs_and_partitions_are_altered_or_nothing_is() {
     assert!(restored.unwrap().contains("1048588"), "{all}");
     for (config, code) in [("no.such.key=1", 40), ("max.message.bytes=x", 40)] {
         let args = ["alter", "cli-alter", "--set", config];
-        let complaint = fencepost(&target, "topic", &args).await.failed(1);
-        assert!(complaint.contains(&format!("({code})")), "{complaint}");
+        let stderr = fencepost(&target, "topic", &args).await.failed(1);
+        assert!(stderr.contains(&format!("({code})")), "{stderr}");
     }
 }
 
 #[tokio::test]
-async fn refusals_have_kafkas_codes_and_what_was_done_is_printed() {
+async fn errors_have_kafka_codes_and_partial_success_is_printed() {
     let target = Target::shared();
     target.with_topic("cli-there", 1).await;
     let two = ["create", "cli-there", "cli-new", "-p", "1"];
-    let said = fencepost(&target, "topic", &two).await;
-    assert_eq!(said.code, Some(1));
+    let output = fencepost(&target, "topic", &two).await;
+    assert_eq!(output.code, Some(1));
     assert!(
-        said.err.contains("topic cli-there") && said.err.contains("(36)"),
+        output.err.contains("topic cli-there") && output.err.contains("(36)"),
         "{}",
-        said.err
+        output.err
     );
     assert!(
-        said.out.contains("cli-new") && !said.out.contains("cli-there"),
+        output.out.contains("cli-new") && !output.out.contains("cli-there"),
         "{}",
-        said.out
+        output.out
     );
     let again = ["create", "cli-there", "--if-not-exists", "--format", "json"];
     assert_eq!(
@@ -189,11 +189,8 @@ async fn refusals_have_kafkas_codes_and_what_was_done_is_printed() {
             3,
         ),
     ] {
-        let complaint = fencepost(&target, "topic", args).await.failed(1);
-        assert!(
-            complaint.contains(&format!("({code})")),
-            "{args:?}: {complaint}"
-        );
+        let stderr = fencepost(&target, "topic", args).await.failed(1);
+        assert!(stderr.contains(&format!("({code})")), "{args:?}: {stderr}");
     }
     let gone = ["delete", "cli-none", "--if-exists", "--format", "json"];
     assert_eq!(
@@ -244,8 +241,9 @@ async fn records_are_deleted_below_an_offset() {
     );
 
     let file = tempfile::NamedTempFile::new().unwrap();
-    let asked = r#"{"partitions":[{"topic":"cli-trim","partition":1,"offset":-1}],"version":1}"#;
-    std::fs::write(file.path(), asked).unwrap();
+    let offsets_json =
+        r#"{"partitions":[{"topic":"cli-trim","partition":1,"offset":-1}],"version":1}"#;
+    std::fs::write(file.path(), offsets_json).unwrap();
     let from_file = [
         "delete-records",
         "--offset-json-file",
@@ -258,16 +256,13 @@ async fn records_are_deleted_below_an_offset() {
     );
 
     let beyond = ["delete-records", "cli-trim", "-p", "0", "--before", "4"];
-    let complaint = fencepost(&target, "topic", &beyond).await.failed(1);
-    assert!(complaint.contains("which is at 3"), "{complaint}");
+    let stderr = fencepost(&target, "topic", &beyond).await.failed(1);
+    assert!(stderr.contains("which is at 3"), "{stderr}");
     let nowhere = ["delete-records", "cli-trim", "-p", "7", "--before", "1"];
-    let complaint = fencepost(&target, "topic", &nowhere).await.failed(1);
-    assert!(
-        complaint.contains("its partitions are 0 to 1"),
-        "{complaint}"
-    );
+    let stderr = fencepost(&target, "topic", &nowhere).await.failed(1);
+    assert!(stderr.contains("its partitions are 0 to 1"), "{stderr}");
     std::fs::write(file.path(), "{}").unwrap();
-    let complaint = fencepost(&target, "topic", &from_file).await.failed(2);
-    assert!(complaint.contains("partitions"), "{complaint}");
-    assert!(on_kafka() || complaint.contains("--offset-json-file"));
+    let stderr = fencepost(&target, "topic", &from_file).await.failed(2);
+    assert!(stderr.contains("partitions"), "{stderr}");
+    assert!(on_kafka() || stderr.contains("--offset-json-file"));
 }

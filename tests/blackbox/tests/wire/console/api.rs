@@ -6,7 +6,7 @@ use blackbox::raw::batch::{BatchSpec, Codec, Record};
 use blackbox::raw::ops;
 use serde_json::json;
 
-use super::{Site, each};
+use super::{Console, pluck};
 use crate::txn_apis;
 
 const RECORDS: &str = "topics/t/partitions/0/records";
@@ -14,14 +14,14 @@ const UNVERIFIED: &str = "transaction.partition.verification.enable=false";
 
 #[tokio::test]
 async fn records_are_labelled_also_beyond_the_last_stable_offset() {
-    let mut site = Site::start(&[]).await;
-    let first = site.open("first", "a=0").await;
+    let mut site = Console::start(&[]).await;
+    let first = site.open_txn("first", "a=0").await;
     let next = site.end("first", first, false).await;
     site.write("first", next, 0, "a=2").await;
     site.end("first", next, true).await;
-    site.open("open", "b=4 b=5").await;
+    site.open_txn("open", "b=4 b=5").await;
     for (id, commit) in [("late-commit", true), ("late-abort", false)] {
-        let session = site.open(id, "c=late").await;
+        let session = site.open_txn(id, "c=late").await;
         site.end(id, session, commit).await;
     }
     site.gateway.command("produce t -p 0", "plain\n").unwrap();
@@ -29,7 +29,7 @@ async fn records_are_labelled_also_beyond_the_last_stable_offset() {
                   committed";
     let labels = json!(labels.split(' ').collect::<Vec<_>>());
     let all = site.json(RECORDS);
-    assert_eq!(each(&all["records"], "status"), labels);
+    assert_eq!(pluck(&all["records"], "status"), labels);
     assert_eq!(
         [1, 3].map(|n| &all["records"][n]["marker"]),
         ["abort", "commit"]
@@ -37,21 +37,21 @@ async fn records_are_labelled_also_beyond_the_last_stable_offset() {
     assert_eq!(all["records"][10]["transactional"], false);
 
     let page = site.json(&format!("{RECORDS}?offset=5&limit=2"));
-    assert_eq!(each(&page["records"], "offset"), json!([5, 6]));
+    assert_eq!(pluck(&page["records"], "offset"), json!([5, 6]));
     assert_eq!(page["records"][0]["contents"]["value"]["text"], "5");
     assert_eq!(
         (&page["records"][0]["sequence"], &page["nextOffset"]),
         (&json!(1), &json!(7))
     );
     let committed = site.json(&format!("{RECORDS}?isolation=read_committed&limit=1"));
-    assert_eq!(each(&committed["records"], "offset"), json!([2]));
+    assert_eq!(pluck(&committed["records"], "offset"), json!([2]));
     assert!(committed["nextOffset"].is_null());
     assert_eq!(
         site.json(&format!("{RECORDS}?offset=99"))["records"],
         json!([])
     );
     let aborted = site.json("topics/t/partitions/0/aborted");
-    assert_eq!(each(&aborted["aborted"], "firstOffset"), json!([0, 8]));
+    assert_eq!(pluck(&aborted["aborted"], "firstOffset"), json!([0, 8]));
     assert_eq!(
         site.json("topics/t/partitions/0/aborted?from=2&to=9")["matched"],
         1
@@ -67,18 +67,18 @@ async fn records_are_labelled_also_beyond_the_last_stable_offset() {
     site.gateway.process().kill().unwrap();
     site.gateway.restart().unwrap();
     site.admin = site.gateway.admin_address();
-    assert_eq!(each(&site.json(RECORDS)["records"], "status"), labels);
+    assert_eq!(pluck(&site.json(RECORDS)["records"], "status"), labels);
 }
 
 #[tokio::test]
-async fn large_and_binary_records_are_cut_and_can_be_hidden() {
+async fn large_and_binary_records_are_truncated_and_can_be_hidden() {
     let secrets = [
         "ssl.key.password=hunter2",
         "hunter3=",
         "admin.record.contents.enable=false",
     ];
     for settings in [&secrets[..2], &secrets] {
-        let mut site = Site::start(settings).await;
+        let mut site = Console::start(settings).await;
         let batch = BatchSpec {
             records: vec![
                 Record::value(vec![b'x'; 5_000_000]),
@@ -103,7 +103,7 @@ async fn large_and_binary_records_are_cut_and_can_be_hidden() {
         assert_eq!(page.contains("xxx"), !is_hidden);
         let [large, binary] = [0, 1].map(|n| &list["records"][n]["contents"]["value"]);
         if is_hidden {
-            assert_eq!(each(&list["records"], "contents"), json!([null, null]));
+            assert_eq!(pluck(&list["records"], "contents"), json!([null, null]));
         } else {
             let text = "x".repeat(1024);
             assert_eq!(
@@ -123,31 +123,34 @@ async fn large_and_binary_records_are_cut_and_can_be_hidden() {
 }
 
 #[tokio::test]
-async fn a_finding_names_the_groups_and_offsets_that_wait() {
-    let mut site = Site::start(&[]).await;
+async fn finding_names_the_blocked_groups_and_offsets() {
+    let mut site = Console::start(&[]).await;
     site.gateway.command("produce t -p 0", "0\n1\n").unwrap();
-    let session = site.open("stuck", "a=2").await;
+    let session = site.open_txn("stuck", "a=2").await;
     site.write("stuck", session, 1, "a=0 a=1").await;
     site.stage("stuck", session, "source").await;
     site.gateway.command("produce t -p 0", "3\n4\n").unwrap();
     for (group, offset) in [("waiting", 2), ("uncommitted", 5)] {
         site.commit(group, offset).await;
     }
-    let only_offsets = txn_apis::begin(&mut site.client, "offsets").await;
+    let only_offsets = txn_apis::new_session(&mut site.client, "offsets").await;
     site.stage("offsets", only_offsets, "other").await;
 
     assert_eq!(site.json("stuck?min_age_ms=600000")["findings"], json!([]));
     assert_eq!(site.json("hanging")["findings"], json!([]));
     let found = site.json("stuck?min_age_ms=0")["findings"].take();
-    assert_eq!(each(&found, "transactionalId"), json!(["stuck", "offsets"]));
-    assert_eq!(each(&found, "heldBack"), json!([5, 0]));
-    assert_eq!(each(&found[0]["partitions"], "firstOffset"), json!([2, 0]));
     assert_eq!(
-        each(&found[0]["groups"], "group"),
+        pluck(&found, "transactionalId"),
+        json!(["stuck", "offsets"])
+    );
+    assert_eq!(pluck(&found, "heldBack"), json!([5, 0]));
+    assert_eq!(pluck(&found[0]["partitions"], "firstOffset"), json!([2, 0]));
+    assert_eq!(
+        pluck(&found[0]["groups"], "group"),
         json!(["source", "waiting"])
     );
-    assert_eq!(each(&found[0]["groups"], "heldBack"), json!([0, 3]));
-    assert_eq!(each(&found[1]["groups"], "staged"), json!([true]));
+    assert_eq!(pluck(&found[0]["groups"], "heldBack"), json!([0, 3]));
+    assert_eq!(pluck(&found[1]["groups"], "staged"), json!([true]));
 
     let topic = site.json("topics/t");
     assert_eq!(
@@ -155,14 +158,14 @@ async fn a_finding_names_the_groups_and_offsets_that_wait() {
         (&json!(7), &json!(5))
     );
     assert_eq!(
-        each(&topic["partitions"], "lastStableOffset"),
+        pluck(&topic["partitions"], "lastStableOffset"),
         json!([2, 0])
     );
-    assert_eq!(each(&site.json("topics")["topics"], "name"), json!(["t"]));
+    assert_eq!(pluck(&site.json("topics")["topics"], "name"), json!(["t"]));
     let groups = site.json("groups?topic=t")["groups"].take();
-    assert_eq!(each(&groups, "group"), json!(["uncommitted", "waiting"]));
-    assert_eq!(each(&groups, "lag"), json!([0, 3]));
-    assert_eq!(each(&groups, "lagToLastStable"), json!([0, 0]));
+    assert_eq!(pluck(&groups, "group"), json!(["uncommitted", "waiting"]));
+    assert_eq!(pluck(&groups, "lag"), json!([0, 3]));
+    assert_eq!(pluck(&groups, "lagToLastStable"), json!([0, 0]));
 
     let explain = format!("txn explain --admin {}", site.admin);
     let parts = [
@@ -178,11 +181,11 @@ async fn a_finding_names_the_groups_and_offsets_that_wait() {
     );
     let staged = site.json("stuck?min_age_ms=0&topic=t&partition=1")["findings"].take();
     assert_eq!(
-        each(&staged, "transactionalId"),
+        pluck(&staged, "transactionalId"),
         json!(["stuck", "offsets"])
     );
     let others = site.json("stuck?min_age_ms=0&topic=t&partition=0")["findings"].take();
-    assert_eq!(each(&others, "transactionalId"), json!(["stuck"]));
+    assert_eq!(pluck(&others, "transactionalId"), json!(["stuck"]));
     expect_text(1, &format!("{explain} --topic typo"), &["does not exist"]);
     site.end("stuck", session, true).await;
     expect_text(
@@ -199,11 +202,11 @@ async fn a_finding_names_the_groups_and_offsets_that_wait() {
 
 #[tokio::test]
 async fn a_remedy_aborts_only_the_transaction_of_its_finding() {
-    let mut site = Site::start(&[]).await;
-    let session = site.open("x", "a=0 a=1 a=2").await;
+    let mut site = Console::start(&[]).await;
+    let session = site.open_txn("x", "a=0 a=1 a=2").await;
     let trim = "topic delete-records t -p 0 --before 2";
     site.gateway.command(trim, "").unwrap();
-    let find = |site: &Site| site.json("stuck?min_age_ms=0")["findings"][0].take();
+    let find = |site: &Console| site.json("stuck?min_age_ms=0")["findings"][0].take();
     let stale = find(&site);
     assert_eq!(stale["heldBack"], 1);
     let next = site.end("x", session, true).await;
@@ -226,12 +229,12 @@ async fn a_remedy_aborts_only_the_transaction_of_its_finding() {
 
 #[tokio::test]
 async fn the_timeline_has_the_first_write_and_marker_of_each_lane() {
-    let mut site = Site::start(&[]).await;
-    let session = site.open("x", "a=0 a=1").await;
+    let mut site = Console::start(&[]).await;
+    let session = site.open_txn("x", "a=0 a=1").await;
     site.stage("x", session, "g").await;
     let open = site.json("transactions/x/timeline");
-    assert_eq!(each(&open["lanes"], "name"), json!(["t", "g"]));
-    assert_eq!(each(&open["lanes"], "markerMs"), json!([null, null]));
+    assert_eq!(pluck(&open["lanes"], "name"), json!(["t", "g"]));
+    assert_eq!(pluck(&open["lanes"], "markerMs"), json!([null, null]));
     assert_eq!(
         site.json("transactions/x")["staged"][0]["pending"][0]["offset"],
         1
@@ -244,8 +247,8 @@ async fn the_timeline_has_the_first_write_and_marker_of_each_lane() {
         (&done["active"], &done["commit"]),
         (&json!(false), &json!(true))
     );
-    assert_eq!(each(&done["lanes"], "firstOffset"), json!([0, null]));
-    assert_eq!(each(&done["lanes"], "markerOffset"), json!([2, null]));
+    assert_eq!(pluck(&done["lanes"], "firstOffset"), json!([0, null]));
+    assert_eq!(pluck(&done["lanes"], "markerOffset"), json!([2, null]));
     for lane in done["lanes"].as_array().unwrap() {
         let times = [&done["startMs"], &lane["firstWriteMs"], &done["decisionMs"]];
         let times = times
@@ -254,7 +257,7 @@ async fn the_timeline_has_the_first_write_and_marker_of_each_lane() {
         assert!(times.map(|it| it.as_i64().unwrap()).is_sorted(), "{done}");
     }
     assert_eq!(
-        each(
+        pluck(
             &site.json("transactions/x/timeline")["lanes"],
             "firstOffset"
         ),
@@ -268,16 +271,16 @@ async fn the_timeline_has_the_first_write_and_marker_of_each_lane() {
 
 #[tokio::test]
 async fn only_a_hanging_transaction_can_be_aborted_on_its_partition() {
-    let mut site = Site::start(&[UNVERIFIED]).await;
-    let live = site.open("live", "a=0").await;
-    let late = txn_apis::begin(&mut site.client, "late").await;
-    site.write_in(11, "late", late, (0, "a=1")).await;
+    let mut site = Console::start(&[UNVERIFIED]).await;
+    let live = site.open_txn("live", "a=0").await;
+    let late = txn_apis::new_session(&mut site.client, "late").await;
+    site.write_with_version(11, "late", late, (0, "a=1")).await;
     Log::default()
         .txn(7, "a=0")
         .create(&site.gateway.address(), "mirror", "")
         .await;
     assert_eq!(
-        each(&site.json("topics")["topics"], "mirror"),
+        pluck(&site.json("topics")["topics"], "mirror"),
         json!([true, false])
     );
     assert!(
@@ -287,9 +290,9 @@ async fn only_a_hanging_transaction_can_be_aborted_on_its_partition() {
     );
 
     let found = site.json("stuck?min_age_ms=0&topic=mirror")["findings"].take();
-    assert_eq!(each(&found, "cause"), json!(["mirrored"]));
+    assert_eq!(pluck(&found, "cause"), json!(["mirrored"]));
     let found = site.json("hanging")["findings"].take();
-    assert_eq!(each(&found, "producerId"), json!([late.0]));
+    assert_eq!(pluck(&found, "producerId"), json!([late.0]));
     assert!(
         site.get("/metrics")
             .body
@@ -311,19 +314,19 @@ async fn only_a_hanging_transaction_can_be_aborted_on_its_partition() {
     assert_eq!(site.json("hanging")["findings"][0]["heldBack"], 1);
     assert_eq!(site.submit(&action, "reason=orphan").status, 303);
     assert_eq!(abort("t", late.0, 1), 412);
-    let labels = each(&site.json(RECORDS)["records"], "status");
+    let labels = pluck(&site.json(RECORDS)["records"], "status");
     assert_eq!(labels, json!(["open", "aborted", "marker"]));
     assert_eq!(site.json("audit")["entries"][1]["reason"], "orphan");
 }
 
 #[tokio::test]
 async fn metrics_have_exporter_names_and_no_transactional_id() {
-    let mut site = Site::start(&[]).await;
+    let mut site = Console::start(&[]).await;
     for (id, commit) in [("secret-1", true), ("secret-2", true), ("secret-3", false)] {
-        let session = site.open(id, "a=b").await;
+        let session = site.open_txn(id, "a=b").await;
         site.end(id, session, commit).await;
     }
-    site.open("secret-4", "a=b").await;
+    site.open_txn("secret-4", "a=b").await;
     site.commit("a\"b\\c\nd", 2).await;
     let text = site.get("/metrics").body;
     for line in [
@@ -346,7 +349,7 @@ async fn metrics_have_exporter_names_and_no_transactional_id() {
     assert!(!text.contains("secret") && text.ends_with("# EOF\n"));
     let summary = site.json("summary/transactions");
     let sum = |name| -> u64 {
-        let counts = each(&summary["outcomes"], name);
+        let counts = pluck(&summary["outcomes"], name);
         counts
             .as_array()
             .unwrap()
@@ -357,6 +360,6 @@ async fn metrics_have_exporter_names_and_no_transactional_id() {
     assert_eq!((sum("commits"), sum("aborts")), (2, 1));
     assert_eq!(summary["oldest"]["transactionalId"], "secret-4");
 
-    let small = Site::start(&["admin.partition.metrics.enable=false"]).await;
+    let small = Console::start(&["admin.partition.metrics.enable=false"]).await;
     assert!(!small.get("/metrics").body.contains("topic=\""));
 }

@@ -10,7 +10,7 @@ use blackbox::process::Process;
 use blackbox::raw::txn;
 use serde_json::Value;
 
-use super::Site;
+use super::Console;
 
 pub(crate) struct Stream {
     reader: BufReader<TcpStream>,
@@ -60,12 +60,12 @@ impl Stream {
 
 #[tokio::test]
 async fn a_stream_is_filtered_and_can_be_resumed() {
-    let mut site = Site::start(&[]).await;
+    let mut site = Console::start(&[]).await;
     let (id, query) = ("a\n\nevent: b", "id_prefix=a");
     let mut stream = Stream::open(&site.admin, query, "");
     assert_eq!(stream.take(1), ["ready"]);
-    site.open("other", "a=b").await;
-    let session = site.open(id, "a=b").await;
+    site.open_txn("other", "a=b").await;
+    let session = site.open_txn(id, "a=b").await;
     assert_eq!(stream.next().unwrap().1["transactionalId"], id);
     site.end(id, session, true).await;
     let mut resumed = Stream::open(&site.admin, query, &stream.last_id);
@@ -83,7 +83,7 @@ async fn a_stream_is_filtered_and_can_be_resumed() {
 
 #[tokio::test]
 async fn a_reader_that_falls_behind_is_dropped_and_streams_are_limited() {
-    let mut site = Site::start(&["flush.policy=os"]).await;
+    let mut site = Console::start(&["flush.policy=os"]).await;
     let mut slow = Stream::open(&site.admin, "", "");
     assert_eq!(slow.take(1), ["ready"]);
     // More than the socket holds, and then more than the broker keeps.
@@ -91,7 +91,9 @@ async fn a_reader_that_falls_behind_is_dropped_and_streams_are_limited() {
     let more: Vec<_> = (0..200).map(|n| n.to_string()).collect();
     for (ids, rounds) in [(&ids, 3), (&more, 22)] {
         for _ in 0..rounds {
-            txn::begin_all(&mut site.client, ids, 60_000).await.unwrap();
+            txn::init_producer_ids(&mut site.client, ids, 60_000)
+                .await
+                .unwrap();
         }
     }
     let events = slow.take(usize::MAX);
@@ -105,16 +107,16 @@ async fn a_reader_that_falls_behind_is_dropped_and_streams_are_limited() {
 
 #[tokio::test]
 async fn watch_prints_transitions_without_control_characters() {
-    let mut site = Site::start(&[]).await;
+    let mut site = Console::start(&[]).await;
     let mut watch = command(&format!(
         "txn watch --admin {} --state Ongoing -c 1",
         site.admin
     ));
     let child = watch.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let (mut watch, mut text) = (Process::new(child.unwrap()), String::new());
-    let mut complaints = BufReader::new(watch.child().stderr.take().unwrap()).lines();
-    assert!(complaints.next().unwrap().unwrap().contains("watching"));
-    site.open("\u{1b}[2Jid", "a=b").await;
+    let mut stderr = BufReader::new(watch.child().stderr.take().unwrap()).lines();
+    assert!(stderr.next().unwrap().unwrap().contains("watching"));
+    site.open_txn("\u{1b}[2Jid", "a=b").await;
     watch
         .child()
         .stdout

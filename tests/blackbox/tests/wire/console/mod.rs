@@ -22,14 +22,14 @@ use crate::kit::now_ms;
 use crate::txn_apis::{self, Session};
 
 /// A broker with a topic `t` of two partitions.
-struct Site {
+struct Console {
     gateway: Gateway,
     admin: String,
     client: RawClient,
     _dir: TempDir,
 }
 
-impl Site {
+impl Console {
     async fn start(settings: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let common = [
@@ -73,10 +73,17 @@ impl Site {
 
     /// Writes `key=value` records to a partition of `t` as the first batch of an epoch.
     async fn write(&mut self, id: &str, session: Session, partition: i32, records: &str) {
-        self.write_in(12, id, session, (partition, records)).await;
+        self.write_with_version(12, id, session, (partition, records))
+            .await;
     }
 
-    async fn write_in(&mut self, version: i16, id: &str, session: Session, what: (i32, &str)) {
+    async fn write_with_version(
+        &mut self,
+        version: i16,
+        id: &str,
+        session: Session,
+        what: (i32, &str),
+    ) {
         let batch = BatchSpec {
             producer_id: session.0,
             producer_epoch: session.1,
@@ -91,8 +98,8 @@ impl Site {
     }
 
     /// Begins a session, and a transaction with these records on partition 0.
-    async fn open(&mut self, id: &str, records: &str) -> Session {
-        let session = txn_apis::begin(&mut self.client, id).await;
+    async fn open_txn(&mut self, id: &str, records: &str) -> Session {
+        let session = txn_apis::new_session(&mut self.client, id).await;
         self.write(id, session, 0, records).await;
         session
     }
@@ -128,7 +135,7 @@ impl Site {
 }
 
 /// One field of each element, as a JSON array.
-pub(crate) fn each(list: &Value, field: &str) -> Value {
+pub(crate) fn pluck(list: &Value, field: &str) -> Value {
     let items = list.as_array().unwrap_or_else(|| panic!("{list}")).iter();
     items.map(|it| it[field].clone()).collect()
 }

@@ -7,7 +7,7 @@ use blackbox::migration::{Log, spec};
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::ops;
 
-use super::Site;
+use super::Console;
 
 fn attributes<'a>(html: &'a str, name: &str) -> impl Iterator<Item = String> + use<'a> {
     let rests: Vec<_> = html.split(&format!(" {name}=\"")).skip(1).collect();
@@ -24,8 +24,8 @@ pub(super) fn action(html: &str, name: &str) -> String {
 }
 
 #[tokio::test]
-async fn hostile_names_stay_text_on_every_page_that_links_lead_to() {
-    let mut site = Site::start(&[]).await;
+async fn hostile_names_are_escaped_on_every_linked_page() {
+    let mut site = Console::start(&[]).await;
     let names = [
         "<evil>\"'><evil onload=x>",
         "a/b?c=d&e#f%2F+ ",
@@ -35,7 +35,7 @@ async fn hostile_names_stay_text_on_every_page_that_links_lead_to() {
     ];
     for name in names {
         site.commit(name, 0).await;
-        let session = site.open(name, "a=b").await;
+        let session = site.open_txn(name, "a=b").await;
         site.stage(name, session, name).await;
         let record = Record {
             key: Some(name.as_bytes().into()),
@@ -96,8 +96,8 @@ async fn hostile_names_stay_text_on_every_page_that_links_lead_to() {
 }
 
 #[tokio::test]
-async fn what_does_not_exist_gets_a_page_that_leads_on() {
-    let site = Site::start(&[]).await;
+async fn unknown_resources_and_bad_queries_get_helpful_pages() {
+    let site = Console::start(&[]).await;
     for (path, status, text) in [
         (
             "/ui/transactions/nobody",
@@ -134,8 +134,8 @@ async fn what_does_not_exist_gets_a_page_that_leads_on() {
 
 #[tokio::test]
 async fn the_abort_form_affects_only_the_transaction_that_was_shown() {
-    let mut site = Site::start(&["enable.faults=true"]).await;
-    let session = site.open("x", "a=b").await;
+    let mut site = Console::start(&["enable.faults=true"]).await;
+    let session = site.open_txn("x", "a=b").await;
     let shown = action(&site.get("/ui/transactions/x").body, "abort");
     assert!(
         site.submit(&shown, "reason=+")
@@ -165,8 +165,8 @@ async fn the_abort_form_affects_only_the_transaction_that_was_shown() {
 }
 
 #[tokio::test]
-async fn older_records_are_found_across_gaps_and_long_ids_are_cut() {
-    let mut site = Site::start(&[]).await;
+async fn older_records_are_found_across_gaps_and_long_ids_are_truncated() {
+    let mut site = Console::start(&[]).await;
     let dense: Vec<_> = (0..30).map(|n| format!("k=old-{n}.")).collect();
     let log = Log::default().records(&dense.join(" ")).gap(100_000);
     let log = log.records("k=middle").gap(5_000).records("k=new");
@@ -180,7 +180,7 @@ async fn older_records_are_found_across_gaps_and_long_ids_are_cut() {
     let is_shown = |n: &i32| (newest.clone() + &older).contains(&format!("old-{n}."));
     assert!((2..30).all(|n| is_shown(&n)), "{older}");
 
-    site.open(&"L".repeat(5_000), "a=b").await;
+    site.open_txn(&"L".repeat(5_000), "a=b").await;
     let cut = format!(">{}…<", "L".repeat(120));
     assert!(site.get("/ui/transactions").body.contains(&cut));
 }

@@ -3,7 +3,7 @@
 use blackbox::http::{call, submit};
 use blackbox::migration::expect_text;
 
-use super::Site;
+use super::Console;
 use super::pages::action;
 
 const TOKEN: &str = "0123456789&bcdef";
@@ -13,7 +13,7 @@ const FORM: &str = "token=0123456789%26bcdef";
 async fn a_session_lasts_from_sign_in_to_sign_out() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, TOKEN).unwrap();
-    let site = Site::start(&[&format!("admin.token.file={}", file.path().display())]).await;
+    let site = Console::start(&[&format!("admin.token.file={}", file.path().display())]).await;
     let get = |path: &str, headers: &[_]| call(&site.admin, "GET", path, None, headers).unwrap();
     let form = get("/ui/topics?name_contains=t", &[("Accept", "text/html")]);
     assert!(form.status == 401 && form.body.contains("value=\"/ui/topics?name_contains=t\""));
@@ -72,8 +72,8 @@ async fn a_session_lasts_from_sign_in_to_sign_out() {
 
 #[tokio::test]
 async fn another_site_cannot_submit_a_form_even_without_a_token() {
-    let mut site = Site::start(&[]).await;
-    site.open("x", "a=b").await;
+    let mut site = Console::start(&[]).await;
+    site.open_txn("x", "a=b").await;
     let abort = action(&site.get("/ui/transactions/x").body, "abort");
     let own = format!("http://{}", site.admin);
     for headers in [

@@ -7,7 +7,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use serde_json::{Value, json};
 
-use super::{Group, member, shared, until};
+use super::{Group, member, shared, wait_until};
 use crate::kit::{Target, skipped_on_kafka, text};
 
 const SESSION: &str = "consumer.session.timeout.ms";
@@ -54,14 +54,14 @@ async fn group_configs_apply_before_the_group_exists() {
     }
     for (name, value) in [(HEARTBEAT, "700"), (SESSION, "2000")] {
         assert_eq!(group.configure(name, value).await, 0);
-        until("the config", async || {
+        wait_until("the config", async || {
             group.config(name).await == (value.to_owned(), 8)
         })
         .await;
     }
-    let joined = group.send(group.full(&member("a"))).await;
+    let joined = group.send(group.full_request(&member("a"))).await;
     assert_eq!((joined.error_code, joined.heartbeat_interval_ms), (0, 700));
-    until("the session timeout", async || {
+    wait_until("the session timeout", async || {
         group.describe().await.members.is_empty()
     })
     .await;
@@ -78,7 +78,10 @@ async fn a_setting_turns_the_protocol_off() {
     ] {
         let target = Target::start(&[setting]);
         assert_eq!(
-            Group::new(&target, "off").await.code(&member("a")).await,
+            Group::new(&target, "off")
+                .await
+                .heartbeat_code(&member("a"))
+                .await,
             35
         );
     }
@@ -93,7 +96,7 @@ async fn the_command_line_and_the_admin_api_show_the_members() {
     let mut group = Group::new(&target, "shown").await;
     let (mut a, mut b) = (member("a"), member("b"));
     group.settle(&mut [&mut a]).await;
-    group.beat(&mut b).await;
+    group.heartbeat(&mut b).await;
     let run = |args: &str| {
         let mut command = std::process::Command::new(blackbox::gatewayproc::binary().unwrap());
         command

@@ -23,11 +23,11 @@ async fn a_restart_during_a_revocation_keeps_epochs_and_owners() {
         0
     );
     group.settle(&mut [&mut a]).await;
-    group.beat(&mut b).await;
-    group.beat(&mut a).await;
+    group.heartbeat(&mut b).await;
+    group.heartbeat(&mut a).await;
     let before = group.describe().await;
     group.restart(&target).await;
-    group.beat(&mut b).await;
+    group.heartbeat(&mut b).await;
     assert!(b.owned.is_empty());
     assert_eq!(group.describe().await, before);
     group.settle(&mut [&mut a, &mut b]).await;
@@ -44,18 +44,18 @@ async fn a_restart_during_a_downgrade_still_rebalances() {
     let target = Target::start(&SETTINGS);
     let mut group = Group::new(&target, "downgraded").await;
     let mut new = member("new");
-    group.beat(&mut new).await;
+    group.heartbeat(&mut new).await;
     let joined = group.join("").await;
     assert!(group.sync(&joined).await.is_empty());
     group.restart(&target).await;
-    assert_eq!(group.classic_beat(&joined).await, 0);
+    assert_eq!(group.classic_heartbeat(&joined).await, 0);
     group.leave(&new, -1).await;
     group.restart(&target).await;
-    assert_eq!(group.classic_beat(&joined).await, 27);
+    assert_eq!(group.classic_heartbeat(&joined).await, 27);
     let joined = group.join(&joined.member_id).await;
     assert_eq!(group.sync(&joined).await.len(), 4);
     group.restart(&target).await;
-    assert_eq!(group.classic_beat(&joined).await, 0);
+    assert_eq!(group.classic_heartbeat(&joined).await, 0);
 }
 
 #[tokio::test]
@@ -71,11 +71,11 @@ async fn a_heartbeat_that_changes_nothing_writes_nothing() {
     let written = || std::fs::metadata(&file).unwrap().modified().unwrap();
     let before = written();
     for _ in 0..50 {
-        group.beat(&mut a).await;
-        assert_eq!(group.send(group.idle(&a)).await.error_code, 0);
+        group.heartbeat(&mut a).await;
+        assert_eq!(group.send(group.minimal_request(&a)).await.error_code, 0);
     }
     assert_eq!(written(), before);
-    group.beat(&mut b).await;
+    group.heartbeat(&mut b).await;
     assert!(
         std::fs::read_to_string(&file)
             .unwrap()

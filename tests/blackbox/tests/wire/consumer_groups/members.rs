@@ -3,30 +3,47 @@
 use blackbox::raw::ops;
 use kafka_protocol::messages::{DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest};
 
-use super::{Group, Member, create, member, shared, until};
+use super::{Group, Member, create, member, shared, wait_until};
 use crate::groups::group_id;
 use crate::kit::{differs, skipped_on_kafka, text};
 
 #[tokio::test]
-async fn a_partition_moves_only_after_its_owner_has_given_it_up() {
+async fn partition_moves_only_after_its_owner_revokes_it() {
     let target = shared();
     let mut group = Group::new(&target, "moves").await;
     let (mut a, mut b) = (member("a"), member("b"));
     group.settle(&mut [&mut a]).await;
     let (before, first) = (a.clone(), a.epoch);
-    assert!(group.send(group.idle(&a)).await.assignment.is_none());
+    assert!(
+        group
+            .send(group.minimal_request(&a))
+            .await
+            .assignment
+            .is_none()
+    );
 
-    group.beat(&mut b).await;
+    group.heartbeat(&mut b).await;
     assert_eq!((b.epoch, b.owned.len()), (first + 1, 0));
-    group.obey(&mut a, group.idle(&before)).await;
+    group
+        .send_and_apply(&mut a, group.minimal_request(&before))
+        .await;
     assert_eq!((a.epoch, a.owned.len()), (first, 2));
     // The revocation is not acknowledged by omitting the owned partitions or resending the old
     // ones.
-    assert_eq!(group.send(group.idle(&a)).await.member_epoch, first);
-    assert_eq!(group.send(group.full(&before)).await.member_epoch, first);
-    group.beat(&mut b).await;
+    assert_eq!(
+        group.send(group.minimal_request(&a)).await.member_epoch,
+        first
+    );
+    assert_eq!(
+        group.send(group.full_request(&before)).await.member_epoch,
+        first
+    );
+    group.heartbeat(&mut b).await;
     assert!(b.owned.is_empty());
-    let interval = group.send(group.idle(&b)).await.heartbeat_interval_ms;
+    let interval = group
+        .send(group.minimal_request(&b))
+        .await
+        .heartbeat_interval_ms;
     assert_eq!(interval, differs("interval-while-waiting", 5000, 500));
     let described = group.describe().await;
     assert_eq!(described.group_state.as_str(), "Reconciling");
@@ -44,34 +61,37 @@ async fn a_partition_moves_only_after_its_owner_has_given_it_up() {
     );
 
     // The response to the acknowledgement is lost, and the member retries.
-    assert_eq!(group.send(group.full(&a)).await.member_epoch, first + 1);
-    group.beat(&mut a).await;
-    assert_eq!(group.code(&before).await, 110);
+    assert_eq!(
+        group.send(group.full_request(&a)).await.member_epoch,
+        first + 1
+    );
+    group.heartbeat(&mut a).await;
+    assert_eq!(group.heartbeat_code(&before).await, 110);
     assert_eq!(
         group
-            .code(&Member {
+            .heartbeat_code(&Member {
                 epoch: first + 2,
                 ..a.clone()
             })
             .await,
         110
     );
-    group.beat(&mut b).await;
+    group.heartbeat(&mut b).await;
     assert!(b.owned.len() == 2 && b.owned.iter().all(|it| !a.owned.contains(it)));
 
     group.leave(&b, -1).await;
-    assert_eq!(group.code(&b).await, 25);
-    group.beat(&mut a).await;
+    assert_eq!(group.heartbeat_code(&b).await, 25);
+    group.heartbeat(&mut a).await;
     assert_eq!((a.epoch, a.owned), (first + 2, vec![0, 1, 2, 3]));
 }
 
 #[tokio::test]
-async fn bad_requests_leave_the_group_as_it_is() {
+async fn invalid_requests_leave_the_group_unchanged() {
     let target = shared();
     let mut group = Group::new(&target, "bad").await;
     assert_eq!(
         group
-            .code(&Member {
+            .heartbeat_code(&Member {
                 epoch: 5,
                 ..member("a")
             })
@@ -82,7 +102,7 @@ async fn bad_requests_leave_the_group_as_it_is() {
     let (mut a, mut b, mut c) = (member("a"), member("b"), member("c"));
     group.settle(&mut [&mut a, &mut b]).await;
     let before = group.describe().await;
-    let join = group.full(&c);
+    let join = group.full_request(&c);
     for (request, code) in [
         (join.clone().with_member_id(text("")), 42),
         (join.clone().with_group_id(group_id("")), 42),
@@ -100,14 +120,19 @@ async fn bad_requests_leave_the_group_as_it_is() {
         ),
         (
             group
-                .idle(&a)
+                .minimal_request(&a)
                 .with_subscribed_topic_regex(Some(text("(?=a)"))),
             128,
         ),
         (join.clone().with_member_epoch(a.epoch), 25),
         (join.clone().with_member_epoch(-1), 25),
-        (group.idle(&a).with_instance_id(Some(text("unknown"))), 25),
-        (group.idle(&a).with_member_epoch(1), 110),
+        (
+            group
+                .minimal_request(&a)
+                .with_instance_id(Some(text("unknown"))),
+            25,
+        ),
+        (group.minimal_request(&a).with_member_epoch(1), 110),
     ] {
         assert_eq!(
             group.send(request.clone()).await.error_code,
@@ -116,9 +141,9 @@ async fn bad_requests_leave_the_group_as_it_is() {
         );
     }
     assert_eq!(group.describe().await, before);
-    group.beat(&mut c).await;
-    assert_eq!(group.code(&member("d")).await, 81);
-    assert_eq!(group.code(&member("c")).await, 0);
+    group.heartbeat(&mut c).await;
+    assert_eq!(group.heartbeat_code(&member("d")).await, 81);
+    assert_eq!(group.heartbeat_code(&member("c")).await, 0);
 }
 
 #[tokio::test]
@@ -128,7 +153,7 @@ async fn subscriptions_have_size_limits() {
     }
     let target = shared();
     let mut group = Group::new(&target, "limits").await;
-    let join = group.full(&member("a"));
+    let join = group.full_request(&member("a"));
     let huge = Some(text("(a{1000}){1000}"));
     assert_eq!(
         group
@@ -147,7 +172,7 @@ async fn subscriptions_have_size_limits() {
     ] {
         let names = (0..count).map(|n| ops::topic_name(&format!("{n:width$}")));
         let join = group
-            .full(&member(id))
+            .full_request(&member(id))
             .with_subscribed_topic_names(Some(names.collect()));
         assert_eq!(group.send(join).await.error_code, code, "{id} {width}");
     }
@@ -159,7 +184,7 @@ async fn version_0_gets_its_member_id_from_the_broker() {
     let mut group = Group::new(&target, "first-version").await;
     let joined = group
         .client
-        .call(&group.full(&member("")), 0)
+        .call(&group.full_request(&member("")), 0)
         .await
         .unwrap();
     assert_eq!((joined.error_code, joined.heartbeat_interval_ms), (0, 5000));
@@ -175,9 +200,9 @@ async fn a_member_that_never_revokes_is_removed_despite_its_heartbeats() {
     let mut group = Group::new(&target, "stubborn").await;
     let (mut a, mut b) = (member("a"), member("b"));
     group.settle(&mut [&mut a]).await;
-    group.beat(&mut b).await;
-    let request = group.full(&a).with_rebalance_timeout_ms(200);
-    until("the removal", async || {
+    group.heartbeat(&mut b).await;
+    let request = group.full_request(&a).with_rebalance_timeout_ms(200);
+    wait_until("the removal", async || {
         group.send(request.clone()).await.error_code == 25
     })
     .await;
@@ -194,21 +219,21 @@ async fn a_static_member_is_replaced_without_a_rebalance() {
     };
     let (mut old, mut new, mut other) = (of_instance("old"), of_instance("new"), member("other"));
     group.settle(&mut [&mut old, &mut other]).await;
-    assert_eq!(group.code(&new).await, 111);
+    assert_eq!(group.heartbeat_code(&new).await, 111);
     group.leave(&old, -2).await;
     let before = other.clone();
-    group.beat(&mut other).await;
+    group.heartbeat(&mut other).await;
     assert_eq!((other.epoch, other.owned), (before.epoch, before.owned));
     // The response to its first join is lost.
-    assert_eq!(group.code(&new).await, 0);
+    assert_eq!(group.heartbeat_code(&new).await, 0);
     assert_eq!(
-        group.code(&new).await,
+        group.heartbeat_code(&new).await,
         differs("repeated-static-join", 111, 0)
     );
     new.epoch = old.epoch;
-    group.beat(&mut new).await;
+    group.heartbeat(&mut new).await;
     assert_eq!((new.epoch, &new.owned), (old.epoch, &old.owned));
-    assert_eq!(group.code(&old).await, 82);
+    assert_eq!(group.heartbeat_code(&old).await, 82);
 }
 
 #[tokio::test]
@@ -220,32 +245,34 @@ async fn range_gives_contiguous_partitions_and_static_members_first() {
         instance: Some("z"),
         ..member("z")
     };
-    let request = group.full(&a).with_server_assignor(Some(text("range")));
-    group.obey(&mut a, request).await;
+    let request = group
+        .full_request(&a)
+        .with_server_assignor(Some(text("range")));
+    group.send_and_apply(&mut a, request).await;
     group.settle(&mut [&mut a, &mut b, &mut z]).await;
     assert_eq!([z.owned, a.owned, b.owned], [vec![0, 1], vec![2], vec![3]]);
     assert_eq!(group.describe().await.assignor_name.as_str(), "range");
 }
 
 #[tokio::test]
-async fn a_regex_follows_the_topics_that_match_it_whole() {
+async fn regex_subscription_tracks_fully_matching_topics() {
     let target = shared();
     let mut group = Group::new(&target, "regex-1").await;
     create(&mut group.client, "regex-1-not", 1).await;
     let mut a = member("a");
-    let join = group.full(&a).with_subscribed_topic_names(None);
+    let join = group.full_request(&a).with_subscribed_topic_names(None);
     group
-        .obey(
+        .send_and_apply(
             &mut a,
             join.with_subscribed_topic_regex(Some(text(r"regex-\d"))),
         )
         .await;
     let mut has = async |group: &mut Group, partitions: &[i32]| {
-        until("the assignment", async || {
+        wait_until("the assignment", async || {
             let request = group
-                .idle(&a)
-                .with_topic_partitions(group.full(&a).topic_partitions);
-            group.obey(&mut a, request).await;
+                .minimal_request(&a)
+                .with_topic_partitions(group.full_request(&a).topic_partitions);
+            group.send_and_apply(&mut a, request).await;
             a.owned == partitions
         })
         .await;
@@ -260,8 +287,10 @@ async fn a_regex_follows_the_topics_that_match_it_whole() {
     create(&mut group.client, "regex-2", 1).await;
     has(&mut group, &[0, 0, 1]).await;
     let before = group.describe().await.group_epoch;
-    let cleared = group.idle(&a).with_subscribed_topic_regex(Some(text("")));
-    group.obey(&mut a, cleared).await;
+    let cleared = group
+        .minimal_request(&a)
+        .with_subscribed_topic_regex(Some(text("")));
+    group.send_and_apply(&mut a, cleared).await;
     assert_eq!(
         (a.owned, group.describe().await.group_epoch),
         (vec![], before + 1)
@@ -269,7 +298,7 @@ async fn a_regex_follows_the_topics_that_match_it_whole() {
 }
 
 #[tokio::test]
-async fn the_other_group_apis_know_its_type() {
+async fn other_group_apis_recognize_a_consumer_group() {
     let target = shared();
     let mut group = Group::new(&target, "typed").await;
     let mut a = member("a");

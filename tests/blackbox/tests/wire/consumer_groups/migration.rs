@@ -36,7 +36,7 @@ impl Group {
         .await
     }
 
-    pub(super) async fn classic_beat(&mut self, joined: &JoinGroupResponse) -> i16 {
+    pub(super) async fn classic_heartbeat(&mut self, joined: &JoinGroupResponse) -> i16 {
         let (id, generation) = (&joined.member_id, joined.generation_id);
         classic::heartbeat(&mut self.client, self.name, id, generation)
             .await
@@ -53,13 +53,13 @@ async fn a_running_group_moves_to_the_consumer_protocol_and_back() {
     assert_eq!(group.sync(&first).await.len(), 4);
 
     let mut new = member("new");
-    group.beat(&mut new).await;
+    group.heartbeat(&mut new).await;
     assert_eq!((new.epoch, new.owned.len()), (first.generation_id + 1, 0));
     let members = group.describe().await.members.into_iter();
     let mut types: Vec<_> = members.map(|it| it.member_type).collect();
     types.sort_unstable();
     assert_eq!(types, [0, 1]);
-    assert_eq!(group.classic_beat(&first).await, 27);
+    assert_eq!(group.classic_heartbeat(&first).await, 27);
     assert_eq!(
         group
             .commit((id, first.generation_id), &[0, 1, 2, 3], 8)
@@ -73,12 +73,12 @@ async fn a_running_group_moves_to_the_consumer_protocol_and_back() {
         (new.epoch, "")
     );
     let kept = group.sync(&second).await;
-    group.beat(&mut new).await;
+    group.heartbeat(&mut new).await;
     assert!(kept.len() == 2 && new.owned.len() == 2 && !kept.contains(&new.owned[0]));
     assert_eq!(
         (
-            group.classic_beat(&second).await,
-            group.classic_beat(&first).await
+            group.classic_heartbeat(&second).await,
+            group.classic_heartbeat(&first).await
         ),
         (0, 22)
     );
@@ -89,7 +89,7 @@ async fn a_running_group_moves_to_the_consumer_protocol_and_back() {
 
     group.leave(&new, -1).await;
     assert_eq!(group.describe().await.error_code, 69);
-    assert_eq!(group.classic_beat(&second).await, 27);
+    assert_eq!(group.classic_heartbeat(&second).await, 27);
     let third = group.join(id).await;
     assert_eq!(
         (third.generation_id, third.leader.as_str()),
@@ -110,9 +110,9 @@ async fn an_assignment_with_user_data_prevents_the_upgrade() {
         group
             .sync_with(&joined, Bytes::from_static(b"\0\0\0\0\0\0\0\0\0\x01x"))
             .await;
-        assert_eq!(group.code(&member("new")).await, code);
+        assert_eq!(group.heartbeat_code(&member("new")).await, code);
         assert_eq!(
-            group.classic_beat(&joined).await,
+            group.classic_heartbeat(&joined).await,
             if code == 0 { 27 } else { 0 }
         );
     }
@@ -132,7 +132,7 @@ async fn without_migration_only_an_empty_group_changes_and_keeps_its_offsets() {
         0
     );
     let mut new = member("new");
-    assert_eq!(group.code(&new).await, 69);
+    assert_eq!(group.heartbeat_code(&new).await, 69);
     classic::leave(&mut group.client, "fixed", &joined.member_id)
         .await
         .unwrap();

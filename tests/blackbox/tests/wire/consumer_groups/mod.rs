@@ -39,10 +39,10 @@ fn shared() -> Arc<Target> {
 }
 
 /// Repeats a check for up to a minute.
-async fn until(what: &str, mut check: impl AsyncFnMut() -> bool) {
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+async fn wait_until(what: &str, mut check: impl AsyncFnMut() -> bool) {
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..1200 {
-        pace.tick().await;
+        ticker.tick().await;
         if check().await {
             return;
         }
@@ -85,7 +85,7 @@ impl Group {
     }
 
     /// A heartbeat that omits every optional field, meaning that nothing changed.
-    fn idle(&self, member: &Member) -> ConsumerGroupHeartbeatRequest {
+    fn minimal_request(&self, member: &Member) -> ConsumerGroupHeartbeatRequest {
         ConsumerGroupHeartbeatRequest::default()
             .with_group_id(group_id(self.name))
             .with_member_id(text(member.id))
@@ -94,10 +94,10 @@ impl Group {
     }
 
     /// A heartbeat with the subscription and owned partitions. At epoch 0 it is a join.
-    fn full(&self, member: &Member) -> ConsumerGroupHeartbeatRequest {
+    fn full_request(&self, member: &Member) -> ConsumerGroupHeartbeatRequest {
         let owned = TopicPartitions::default().with_topic_id(self.topic);
         let owned = owned.with_partitions(member.owned.clone());
-        self.idle(member)
+        self.minimal_request(member)
             .with_rebalance_timeout_ms(60_000)
             .with_subscribed_topic_names(Some(vec![ops::topic_name(self.name)]))
             .with_topic_partitions(Some(if member.owned.is_empty() {
@@ -114,13 +114,17 @@ impl Group {
         self.client.call(&request, 1).await.unwrap()
     }
 
-    async fn code(&mut self, member: &Member) -> i16 {
-        self.send(self.full(member)).await.error_code
+    async fn heartbeat_code(&mut self, member: &Member) -> i16 {
+        self.send(self.full_request(member)).await.error_code
     }
 
     /// Sends a request that must succeed, and applies the returned epoch and assignment to
     /// `member`.
-    async fn obey(&mut self, member: &mut Member, request: ConsumerGroupHeartbeatRequest) {
+    async fn send_and_apply(
+        &mut self,
+        member: &mut Member,
+        request: ConsumerGroupHeartbeatRequest,
+    ) {
         let response = self.send(request).await;
         assert_eq!(response.error_code, 0, "{response:?}");
         member.epoch = response.member_epoch;
@@ -131,15 +135,15 @@ impl Group {
         }
     }
 
-    async fn beat(&mut self, member: &mut Member) {
-        self.obey(member, self.full(member)).await;
+    async fn heartbeat(&mut self, member: &mut Member) {
+        self.send_and_apply(member, self.full_request(member)).await;
     }
 
     /// Lets the members join and reconcile until they have all partitions.
     async fn settle(&mut self, members: &mut [&mut Member]) {
-        until("a stable group", async || {
+        wait_until("a stable group", async || {
             for member in &mut *members {
-                self.beat(member).await;
+                self.heartbeat(member).await;
             }
             let owned: usize = members.iter().map(|it| it.owned.len()).sum();
             owned == 4 && self.describe().await.group_state.as_str() == "Stable"
@@ -148,7 +152,9 @@ impl Group {
     }
 
     async fn leave(&mut self, member: &Member, epoch: i32) {
-        let left = self.send(self.idle(member).with_member_epoch(epoch)).await;
+        let left = self
+            .send(self.minimal_request(member).with_member_epoch(epoch))
+            .await;
         assert_eq!((left.error_code, left.member_epoch), (0, epoch));
     }
 

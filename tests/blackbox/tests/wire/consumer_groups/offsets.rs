@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, OffsetDeleteRequest, OffsetFetchRequest, TxnOffsetCommitRequest,
 };
 
-use super::{Group, member, shared, until};
+use super::{Group, member, shared, wait_until};
 use crate::groups::group_id;
 use crate::kit::{differs, text};
 
@@ -29,11 +29,11 @@ impl Group {
     }
 
     /// Sends TxnOffsetCommit in a new transaction, and returns its error code.
-    async fn stage(&mut self, (member, epoch): (&str, i32), partition: i32) -> i16 {
+    async fn txn_commit(&mut self, (member, epoch): (&str, i32), partition: i32) -> i16 {
         let (client, id) = (&mut self.client, self.name);
         txn::await_coordinator(client, id).await.unwrap();
         let mut session = kafka_protocol::messages::InitProducerIdResponse::default();
-        until("a session", async || {
+        wait_until("a session", async || {
             session = client
                 .call(&txn::init_request(id, 60_000), 4)
                 .await
@@ -61,24 +61,25 @@ impl Group {
     }
 
     async fn fetch(&mut self, member: Option<&str>, epoch: i32) -> i16 {
-        let asked = OffsetFetchRequestGroup::default().with_group_id(group_id(self.name));
-        let asked = asked
+        let request_group = OffsetFetchRequestGroup::default().with_group_id(group_id(self.name));
+        let request_group = request_group
             .with_member_id(member.map(text))
             .with_member_epoch(epoch);
-        let request = OffsetFetchRequest::default().with_groups(vec![asked.with_topics(None)]);
+        let request =
+            OffsetFetchRequest::default().with_groups(vec![request_group.with_topics(None)]);
         self.client.call(&request, 9).await.unwrap().groups[0].error_code
     }
 }
 
 #[tokio::test]
-async fn an_old_epoch_commits_only_what_the_member_has_had_ever_since() {
+async fn old_epoch_commits_only_partitions_owned_since_that_epoch() {
     let target = shared();
     let mut group = Group::new(&target, "epochs").await;
     let (mut a, mut b) = (member("a"), member("b"));
     group.settle(&mut [&mut a]).await;
     let old = ("a", a.epoch);
-    group.beat(&mut b).await;
-    group.beat(&mut a).await;
+    group.heartbeat(&mut b).await;
+    group.heartbeat(&mut a).await;
     let (kept, moved) = (a.owned[0], (0..4).find(|it| !a.owned.contains(it)).unwrap());
     assert_eq!(group.commit(old, &[moved], 9).await, 0, "while it revokes");
     group.settle(&mut [&mut a, &mut b]).await;
@@ -95,7 +96,11 @@ async fn an_old_epoch_commits_only_what_the_member_has_had_ever_since() {
         (("", -1), kept, 25, 0),
     ] {
         assert_eq!(group.commit(by, &[partition], 9).await, plain, "{by:?}");
-        assert_eq!(group.stage(by, partition).await, transactional, "{by:?}");
+        assert_eq!(
+            group.txn_commit(by, partition).await,
+            transactional,
+            "{by:?}"
+        );
     }
     assert_eq!(group.commit(old, &[kept, moved], 9).await, 113);
     assert_eq!(group.commit(("a", a.epoch), &[kept], 8).await, 35);
@@ -110,13 +115,13 @@ async fn an_old_epoch_commits_only_what_the_member_has_had_ever_since() {
 }
 
 #[tokio::test]
-async fn an_unstable_offset_does_not_look_like_a_missing_one() {
+async fn unstable_offset_is_distinguishable_from_a_missing_one() {
     let target = shared();
     let mut group = Group::new(&target, "unstable").await;
     assert_eq!(group.commit(("", -1), &[0], 9).await, 0);
-    assert_eq!(group.stage(("", -1), 0).await, 0);
-    let asked = OffsetFetchRequestGroup::default().with_group_id(group_id("unstable"));
-    let request = OffsetFetchRequest::default().with_groups(vec![asked.with_topics(None)]);
+    assert_eq!(group.txn_commit(("", -1), 0).await, 0);
+    let request_group = OffsetFetchRequestGroup::default().with_group_id(group_id("unstable"));
+    let request = OffsetFetchRequest::default().with_groups(vec![request_group.with_topics(None)]);
     let response = group
         .client
         .call(&request.with_require_stable(true), 9)

@@ -15,9 +15,9 @@ impl Node {
     }
 
     /// Opens a transaction with one record on `t`.
-    async fn open(&self, id: &str) -> (RawClient, Session) {
+    async fn open_txn(&self, id: &str) -> (RawClient, Session) {
         let mut client = self.connect().await;
-        let session = txn_apis::begin(&mut client, id).await;
+        let session = txn_apis::new_session(&mut client, id).await;
         let batch = BatchSpec {
             attributes: txn::TRANSACTIONAL,
             ..P(session.0, session.1, 0, 1).spec()
@@ -44,7 +44,7 @@ async fn commit(client: &mut RawClient, id: &str, session: Session) -> Option<i1
 }
 
 #[tokio::test]
-async fn an_error_rejects_only_what_matches_and_applies_nothing() {
+async fn injected_error_rejects_only_matching_requests_without_effect() {
     let node = with_topic();
     let client = &mut node.connect().await;
     node.fault(
@@ -93,7 +93,7 @@ async fn a_lost_response_is_applied_and_a_disconnect_is_not() {
         0,
         "add lose-response --api EndTxn --transactional-id a --times 1",
     );
-    let (mut client, session) = node.open("a").await;
+    let (mut client, session) = node.open_txn("a").await;
     assert_eq!(commit(&mut client, "a", session).await, None);
     assert_eq!(node.read("t", "committed"), "");
     assert_eq!(commit(&mut node.connect().await, "a", session).await, None);
@@ -112,7 +112,7 @@ async fn a_fence_and_a_timeout_really_abort() {
             0,
             &format!("add {kind} --api EndTxn --transactional-id {kind}"),
         );
-        let (mut client, session) = node.open(kind).await;
+        let (mut client, session) = node.open_txn(kind).await;
         assert_eq!(commit(&mut client, kind, session).await, Some(90), "{kind}");
     }
     let client = &mut node.connect().await;
@@ -121,15 +121,15 @@ async fn a_fence_and_a_timeout_really_abort() {
 }
 
 #[tokio::test]
-async fn a_coordinator_moves_and_a_response_waits() {
+async fn coordinator_move_and_delay_faults_take_effect() {
     let node = with_topic();
-    let (mut client, session) = node.open("a").await;
+    let (mut client, session) = node.open_txn("a").await;
     node.fault(0, "add coordinator-move --ms 60000 --api EndTxn --nth 1");
     for expected in [16, 14, 14] {
         assert_eq!(commit(&mut client, "a", session).await, Some(expected));
     }
     node.fault(0, "add coordinator-move --ms 50 --api EndTxn --nth 1");
-    let (mut client, session) = node.open("b").await;
+    let (mut client, session) = node.open_txn("b").await;
     assert_eq!(txn_apis::end(&mut client, "b", session, true, 5).await.0, 0);
 
     node.fault(0, "add delay --ms 60000 --api Produce --topic other");

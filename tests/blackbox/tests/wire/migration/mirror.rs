@@ -8,13 +8,13 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
-use super::{Node, eventually, two};
+use super::{Node, eventually, source_and_target};
 use crate::kit::{self, P};
 use crate::txn_apis;
 
 impl Node {
     /// Kills the broker, and starts it without its snapshots of `topic`.
-    fn replay(&mut self, topic: &str) {
+    fn restart_without_snapshots(&mut self, topic: &str) {
         self.gateway.process().kill().unwrap();
         for file in ["producer-state.snapshot", "txn-index.snapshot"] {
             std::fs::remove_file(self.data().join(topic).join("0").join(file)).ok();
@@ -24,8 +24,8 @@ impl Node {
 }
 
 #[tokio::test]
-async fn a_log_that_starts_inside_an_aborted_batch_above_two_to_the_32_looks_the_same() {
-    let (source, mut target, mirror, verify) = two();
+async fn log_start_inside_an_aborted_batch_above_u32_max_is_mirrored() {
+    let (source, mut target, mirror, verify) = source_and_target();
     let far = Log::default().gap(i32::MAX).gap(i32::MAX).gap(10);
     let at = far.end;
     let log = far
@@ -48,13 +48,13 @@ async fn a_log_that_starts_inside_an_aborted_batch_above_two_to_the_32_looks_the
             format!("{}:2,{committed}", at + 1)
         );
         expect(0, &verify);
-        target.replay("t");
+        target.restart_without_snapshots("t");
     }
 }
 
 #[tokio::test]
 async fn a_killed_mirror_or_leader_resumes_to_an_equal_copy() {
-    let (source, mut target, mirror, verify) = two();
+    let (source, mut target, mirror, verify) = source_and_target();
     source.run("topic create t -p 8", "");
     let input = format!("{}\n", "x".repeat(999)).repeat(12_000);
     source.run("produce t --txn a", &input);
@@ -79,7 +79,7 @@ async fn a_killed_mirror_or_leader_resumes_to_an_equal_copy() {
     // Two mirrors at once are safe too.
     let running = [spawn(&mirror), spawn(&mirror)];
     eventually("imports are under way", || fired(1));
-    target.replay("t");
+    target.restart_without_snapshots("t");
     for mut process in running {
         assert!(process.child().wait().unwrap().success());
     }
@@ -91,7 +91,7 @@ async fn imported_batches_belong_to_no_leader_epoch() {
     let mut target = Node::start();
     let log = Log::default().records("a=1").gap(5).records("b=2");
     log.create(&target.address, "t", "").await;
-    target.replay("t");
+    target.restart_without_snapshots("t");
     let client = &mut target.connect().await;
     let fetched = fetch::fetch(client, "t", &[(0, 0)], 0, 1 << 20)
         .await
@@ -108,10 +108,10 @@ async fn imported_batches_belong_to_no_leader_epoch() {
     );
     let current = ops::metadata(client, "t").await.unwrap().topics[0].partitions[0].leader_epoch;
     for epoch in 0..=current {
-        let asked = OffsetForLeaderPartition::default().with_leader_epoch(epoch);
+        let partition = OffsetForLeaderPartition::default().with_leader_epoch(epoch);
         let topic = OffsetForLeaderTopic::default()
             .with_topic(ops::topic_name("t"))
-            .with_partitions(vec![asked]);
+            .with_partitions(vec![partition]);
         let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
         let end = client.call(&request, 4).await.unwrap().topics[0].partitions[0].clone();
         assert_eq!(
@@ -123,11 +123,11 @@ async fn imported_batches_belong_to_no_leader_epoch() {
 
 #[tokio::test]
 async fn a_producer_with_an_imported_id_starts_afresh() {
-    let (source, mut target, mirror, _) = two();
+    let (source, mut target, mirror, _) = source_and_target();
     source.run("produce t --txn a", "old\n");
     source.run("produce t", "old\n");
     expect_text(0, &format!("{mirror} --detach"), &["detached"]);
-    target.replay("t");
+    target.restart_without_snapshots("t");
     let client = &mut target.connect().await;
     let fetched = fetch::fetch(client, "t", &[(0, 0)], 0, 1 << 20)
         .await
@@ -144,12 +144,12 @@ async fn a_producer_with_an_imported_id_starts_afresh() {
 }
 
 #[tokio::test]
-async fn a_mirror_takes_only_imports_and_only_a_mirror_does() {
+async fn mirror_topics_accept_only_imports_and_other_topics_reject_them() {
     let target = Node::start();
     let (address, log) = (&target.address, Log::default().records("a=1"));
     log.create(address, "t", "").await;
     let client = &mut target.connect().await;
-    let session = txn_apis::begin(client, "a").await;
+    let session = txn_apis::new_session(client, "a").await;
     assert_eq!(kit::produce(client, "t", kit::plain(1)).await.0, 44);
     assert_eq!(
         txn_apis::add(client, "a", session, &[("t", &[0])], 3).await,
@@ -170,7 +170,7 @@ async fn a_mirror_takes_only_imports_and_only_a_mirror_does() {
     for command in [marker, "topic delete-records t -p 0 --before 1"] {
         expect_text(1, &format!("{command} -b {address}"), &["POLICY_VIOLATION"]);
     }
-    assert_eq!(kit::end_of(client, "t").await, 1);
+    assert_eq!(kit::end_offset(client, "t").await, 1);
 
     assert_eq!(
         log.import(address, "t", 0).await.unwrap().error_code,
@@ -210,7 +210,7 @@ async fn a_mirror_takes_only_imports_and_only_a_mirror_does() {
 
 #[tokio::test]
 async fn an_open_transaction_blocks_promotion_until_it_is_forced() {
-    let (mut source, mut target, mirror, _) = two();
+    let (mut source, mut target, mirror, _) = source_and_target();
     Log::default()
         .txn(7, "a=1")
         .records("b=2")
@@ -229,13 +229,13 @@ async fn an_open_transaction_blocks_promotion_until_it_is_forced() {
         &["it is aborted here", "--force ignores --from"],
     );
     target.run("produce t", "3\n");
-    target.replay("t");
+    target.restart_without_snapshots("t");
     assert_eq!(target.read("t", "committed"), "1:2,3:3,");
 }
 
 #[tokio::test]
 async fn a_follower_tracks_the_source_until_the_cut_over() {
-    let (source, target, mirror, verify) = two();
+    let (source, target, mirror, verify) = source_and_target();
     source.run("produce t --txn a", "1\n");
     source.run("topic create gone", "");
     let mut follower = spawn(&format!("{mirror} --follow"));
@@ -283,7 +283,7 @@ async fn a_follower_tracks_the_source_until_the_cut_over() {
 
 #[test]
 fn a_source_that_was_truncated_or_recreated_stops_the_mirror() {
-    let (mut source, target, mirror, _) = two();
+    let (mut source, target, mirror, _) = source_and_target();
     source.run("produce t", "1\n");
     let (data, backup) = (source.data(), source.dir.path().join("backup"));
     source.gateway.stop().unwrap();
@@ -319,7 +319,7 @@ fn a_source_that_was_truncated_or_recreated_stops_the_mirror() {
 
 #[tokio::test]
 async fn deleted_records_are_skipped_only_on_request() {
-    let (source, target, mirror, verify) = two();
+    let (source, target, mirror, verify) = source_and_target();
     let first = Log::default().txn(7, "a=1");
     first.create(&source.address, "t", "").await;
     expect(0, &mirror);
@@ -339,7 +339,7 @@ async fn deleted_records_are_skipped_only_on_request() {
 
 #[tokio::test]
 async fn a_compacted_source_keeps_its_gaps_and_oversized_batches() {
-    let (source, target, mirror, verify) = two();
+    let (source, target, mirror, verify) = source_and_target();
     let large = format!("big={}", "x".repeat(5 << 20));
     let log = Log::default()
         .gap(3)
@@ -354,7 +354,10 @@ async fn a_compacted_source_keeps_its_gaps_and_oversized_batches() {
         target.run("consume t -o beginning -e -f %o:%k,", ""),
         "3:a,1004:big,"
     );
-    assert_eq!(kit::end_of(&mut target.connect().await, "t").await, 1_014);
+    assert_eq!(
+        kit::end_offset(&mut target.connect().await, "t").await,
+        1_014
+    );
     expect(0, &verify);
     source.run("topic alter t --set delete.retention.ms=1", "");
     log.rest()
@@ -367,8 +370,8 @@ async fn a_compacted_source_keeps_its_gaps_and_oversized_batches() {
 }
 
 #[tokio::test]
-async fn a_first_copy_that_outlasts_the_tombstones_stops() {
-    let (source, _target, mirror, verify) = two();
+async fn first_copy_fails_if_tombstones_may_have_expired() {
+    let (source, _target, mirror, verify) = source_and_target();
     // The large batch fills a response, so the gap arrives in a later one.
     let large = format!("big={}", "x".repeat(5 << 20));
     let log = Log::default().records(&large).gap(1).records("a=1");
@@ -381,7 +384,7 @@ async fn a_first_copy_that_outlasts_the_tombstones_stops() {
 
 #[tokio::test]
 async fn a_group_that_would_resume_elsewhere_blocks_promotion() {
-    let (source, target, mirror, verify) = two();
+    let (source, target, mirror, verify) = source_and_target();
     source.run("produce t", "1\n2\n3\n");
     source.commit("rewound", "t", 3).await;
     source.commit("deleted", "t", 3).await;
@@ -406,7 +409,7 @@ async fn a_group_that_would_resume_elsewhere_blocks_promotion() {
 
 #[tokio::test]
 async fn group_offsets_are_never_lowered_and_active_groups_are_skipped() {
-    let (source, target, mirror, _) = two();
+    let (source, target, mirror, _) = source_and_target();
     source.run("produce t", "1\n2\n3\n");
     for name in ["ahead", "active"] {
         source.commit(name, "t", 1).await;
@@ -438,8 +441,8 @@ async fn group_offsets_are_never_lowered_and_active_groups_are_skipped() {
 }
 
 #[test]
-fn a_detached_copy_does_not_pass_for_a_later_cut_over() {
-    let (source, target, mirror, _) = two();
+fn detached_copy_is_rejected_for_a_later_cut_over() {
+    let (source, target, mirror, _) = source_and_target();
     source.run("produce t", "1\n");
     expect(0, &format!("{mirror} --detach"));
     target.run("produce t", "test\n");
@@ -456,7 +459,7 @@ fn a_detached_copy_does_not_pass_for_a_later_cut_over() {
 
 #[test]
 fn bad_input_changes_nothing() {
-    let (source, mut target, mirror, _) = two();
+    let (source, mut target, mirror, _) = source_and_target();
     source.run("topic create a b", "");
     target.run("produce b", "mine\n");
     expect_text(

@@ -84,7 +84,7 @@ impl Node {
 }
 
 /// Returns a source, a target, and the base `mirror` and `verify` command lines for them.
-fn two() -> (Node, Node, String, String) {
+fn source_and_target() -> (Node, Node, String, String) {
     let (source, target) = (Node::start(), Node::start());
     let (from, to) = (&source.address, &target.address);
     let (mirror, verify) = (

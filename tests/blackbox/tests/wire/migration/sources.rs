@@ -85,7 +85,7 @@ impl Node {
 }
 
 #[tokio::test]
-async fn a_slow_tiered_topic_costs_a_compacted_one_no_records() {
+async fn slow_tiered_topic_causes_no_record_loss_in_a_compacted_topic() {
     let (source, proxy, target, mirror, verify) = proxied();
     source.run("topic create events -p 4", "");
     source.run(&format!("topic create users -p 4 {COMPACT}"), "");
@@ -130,9 +130,9 @@ async fn an_empty_tail_is_skipped_only_on_request_and_is_never_equal() {
     );
     proxy.hide(0..3);
     expect_text(1, &mirror, &["last offsets, 1 to 2", "--skip-deleted"]);
-    assert_eq!(kit::end_of(&mut target.connect().await, "t").await, 1);
+    assert_eq!(kit::end_offset(&mut target.connect().await, "t").await, 1);
     expect(0, &format!("{mirror} --skip-deleted"));
-    assert_eq!(kit::end_of(&mut target.connect().await, "t").await, 3);
+    assert_eq!(kit::end_offset(&mut target.connect().await, "t").await, 3);
     assert_eq!(target.read("t", "committed"), "0:1,");
     expect_text(
         4,
@@ -288,14 +288,14 @@ async fn assess_reports_batches_and_metadata_that_a_target_may_reject() {
     expect_text(1, &mirror, &["raise offset.metadata.max.bytes"]);
     // The limit of this topic no longer shows what it holds.
     let large = Log::default().records(&format!("big={}", "x".repeat(20 << 20)));
-    let roomy = Node::start_on(None);
-    large.create(&roomy.address, "large", "").await;
-    let assess = format!("assess {}", roomy.address);
+    let embedded = Node::start_on(None);
+    large.create(&embedded.address, "large", "").await;
+    let assess = format!("assess {}", embedded.address);
     expect_text(0, &assess, &["partition 0 has a batch of 2097"]);
 }
 
 #[test]
-fn a_single_run_does_not_succeed_without_a_topic_that_disappeared() {
+fn single_run_fails_if_a_source_topic_disappears() {
     let (source, proxy, _target, mirror, _) = proxied();
     source.run("produce t", "1\n");
     source.run("produce gone", "1\n");

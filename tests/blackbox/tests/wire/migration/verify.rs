@@ -3,7 +3,7 @@ use blackbox::raw::batch::{BatchSpec, Codec};
 use blackbox::raw::group;
 use serde_json::Value;
 
-use super::{Node, two};
+use super::{Node, source_and_target};
 
 fn transaction(records: &str, commit: bool) -> Log {
     Log::default()
@@ -14,12 +14,12 @@ fn transaction(records: &str, commit: bool) -> Log {
 
 #[tokio::test]
 async fn every_kind_of_difference_is_named() {
-    let (left, right, _, verify) = two();
+    let (left, right, _, verify) = source_and_target();
     let later = BatchSpec {
         timestamp_ms: 5,
         ..spec("a=1")
     };
-    let packed = Codec::Zstd.compress(&spec("a=1").build()).unwrap();
+    let compressed = Codec::Zstd.compress(&spec("a=1").build()).unwrap();
     let tail = |log: Log| log.txn(9, "b=2").txn(9, "c=3").marker(9, true);
     for (topic, copy, found) in [
         (
@@ -62,7 +62,7 @@ async fn every_kind_of_difference_is_named() {
             transaction("b=2 c=3", true).records("d=4"),
             "RIGHT has extra offsets",
         ),
-        ("same", tail(Log::default().batch(&packed)), ""),
+        ("same", tail(Log::default().batch(&compressed)), ""),
     ] {
         transaction("b=2 c=3", true)
             .create(&left.address, topic, "")
@@ -108,7 +108,7 @@ async fn every_kind_of_difference_is_named() {
 
 #[tokio::test]
 async fn groups_must_resume_at_the_same_record() {
-    let (left, right, _, verify) = two();
+    let (left, right, _, verify) = source_and_target();
     for node in [&left, &right] {
         transaction("b=2 c=3", true)
             .records("d=4")
@@ -145,8 +145,8 @@ async fn groups_must_resume_at_the_same_record() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_never_equal() {
-    let (left, mut right, _, verify) = two();
+async fn unreadable_data_is_never_reported_equal() {
+    let (left, mut right, _, verify) = source_and_target();
     for node in [&left, &right] {
         Log::default()
             .records("a=1")
@@ -178,7 +178,7 @@ async fn what_cannot_be_read_is_never_equal() {
 
 #[tokio::test]
 async fn a_copy_with_other_offsets_is_compared_by_content() {
-    let (left, right, _, verify) = two();
+    let (left, right, _, verify) = source_and_target();
     let verify = format!("{verify} --match content --right-prefix src.");
     let original = transaction("x=0", false).txn(7, "b=2 c=3").marker(7, true);
     for (topic, copy) in [
@@ -238,7 +238,7 @@ async fn a_copy_with_other_offsets_is_compared_by_content() {
 
 #[tokio::test]
 async fn compacted_topics_are_compared_by_the_last_value_of_each_key() {
-    let (left, right, _, verify) = two();
+    let (left, right, _, verify) = source_and_target();
     let whole = Log::default().records("a=1 b=1 c=1 a=2 b c=2");
     let cleaned = Log::default().gap(3).records("a=2").gap(1);
     for (topic, copy) in [
@@ -268,7 +268,7 @@ async fn compacted_topics_are_compared_by_the_last_value_of_each_key() {
 
 #[test]
 fn live_traffic_is_equal_once_the_copy_has_caught_up() {
-    let (left, right, mirror, _) = two();
+    let (left, right, mirror, _) = source_and_target();
     left.run("topic create t -p 2", "");
     left.run("topic create keys -c cleanup.policy=compact", "");
     expect(0, &mirror);
@@ -288,8 +288,8 @@ fn live_traffic_is_equal_once_the_copy_has_caught_up() {
 }
 
 #[tokio::test]
-async fn a_busy_compacted_topic_is_not_equal_for_want_of_keys() {
-    let (left, right, _, verify) = two();
+async fn busy_compacted_topic_is_not_equal_if_no_key_was_compared() {
+    let (left, right, _, verify) = source_and_target();
     let first = Log::default().records("a=old a=good");
     first
         .create(&left.address, "t", "-c cleanup.policy=compact")
@@ -324,8 +324,8 @@ async fn a_busy_compacted_topic_is_not_equal_for_want_of_keys() {
 }
 
 #[tokio::test]
-async fn what_left_has_deleted_is_no_difference() {
-    let (left, right, _, verify) = two();
+async fn records_deleted_on_left_are_not_a_difference() {
+    let (left, right, _, verify) = source_and_target();
     let log = Log::default().records("z=1 k=1");
     for node in [&left, &right] {
         log.create(&node.address, "t", "-c cleanup.policy=compact,delete")
@@ -353,7 +353,7 @@ fn equal_subjects(code: i32, verify: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn a_topic_or_group_is_equal_only_if_all_of_it_is() {
-    let (left, right, mirror, verify) = two();
+    let (left, right, mirror, verify) = source_and_target();
     left.run("topic create t config same -p 2", "");
     left.run("produce t -p 0", "1\n");
     let client = &mut left.connect().await;
@@ -369,7 +369,7 @@ async fn a_topic_or_group_is_equal_only_if_all_of_it_is() {
 
 #[tokio::test]
 async fn records_at_the_end_and_last_values_are_shown_on_request() {
-    let (left, right, _, verify) = two();
+    let (left, right, _, verify) = source_and_target();
     let (short, compact) = (Log::default().records("a=1"), "-c cleanup.policy=compact");
     let (long, gap) = (short.clone().records("b=secret"), short.clone().gap(1));
     for (topic, [one, two], configs, side) in [
@@ -388,7 +388,7 @@ async fn records_at_the_end_and_last_values_are_shown_on_request() {
 
 #[tokio::test]
 async fn an_offset_that_only_left_has_deleted_is_not_the_same_record() {
-    let (left, right, _, verify) = two();
+    let (left, right, _, verify) = source_and_target();
     let log = Log::default().records("a=1 b=2 c=3");
     for node in [&left, &right] {
         log.create(&node.address, "t", "").await;

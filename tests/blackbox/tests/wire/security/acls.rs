@@ -11,7 +11,7 @@ use crate::kit::{plain, produce};
 
 /// Commits offset 1, retrying until the coordinator is available.
 pub(super) async fn commit(admin: &mut RawClient, group: &str, topic: &str) {
-    let mut pace = tokio::time::interval(Duration::from_millis(100));
+    let mut ticker = tokio::time::interval(Duration::from_millis(100));
     for _ in 0..600 {
         let find = request!(FindCoordinatorRequest: key = n(group));
         admin.call(&find, 0).await.unwrap();
@@ -19,13 +19,13 @@ pub(super) async fn commit(admin: &mut RawClient, group: &str, topic: &str) {
         if codes(&admin.call(&commit, 7).await.unwrap()).is_empty() {
             return;
         }
-        pace.tick().await;
+        ticker.tick().await;
     }
     panic!("no coordinator for {group}");
 }
 
 #[tokio::test]
-async fn what_is_denied_is_left_out_and_the_rest_is_served() {
+async fn denied_resources_are_omitted_and_the_rest_are_served() {
     let (target, secured) = start(&["ann"], &[]);
     target.with_topic("hidden", 1).await;
     let mut admin = target.with_topic("open", 1).await;
@@ -39,7 +39,7 @@ async fn what_is_denied_is_left_out_and_the_rest_is_served() {
         commit(&mut admin, name, "open").await;
         commit(&mut admin, name, "hidden").await;
         txn::await_coordinator(&mut admin, name).await.unwrap();
-        txn::begin_all(&mut admin, &[name.to_owned()], 60_000)
+        txn::init_producer_ids(&mut admin, &[name.to_owned()], 60_000)
             .await
             .unwrap();
     }
@@ -158,9 +158,9 @@ async fn a_consumer_group_reveals_only_topics_that_may_be_described() {
         rebalance_timeout_ms = 60_000, subscribed_topic_regex = Some(n("t-.*")),
         topic_partitions = Some(vec![]));
     let mut next_after = async |before: usize| {
-        let mut pace = tokio::time::interval(Duration::from_millis(100));
+        let mut ticker = tokio::time::interval(Duration::from_millis(100));
         for _ in 0..600 {
-            pace.tick().await;
+            ticker.tick().await;
             let assignment = ann.call(&join, 1).await.unwrap().assignment.unwrap();
             let count = assignment
                 .topic_partitions
@@ -190,7 +190,7 @@ async fn a_consumer_group_reveals_only_topics_that_may_be_described() {
 }
 
 #[tokio::test]
-async fn creating_needs_create_and_shows_no_configs_without_a_right_to_them() {
+async fn topic_creation_needs_create_and_hides_unauthorized_configs() {
     let (target, secured) = start(&["ann"], &[]);
     let mut admin = target.connect().await;
     allow(
@@ -203,8 +203,8 @@ async fn creating_needs_create_and_shows_no_configs_without_a_right_to_them() {
     .await;
     let mut ann = secured.connect("ann").await;
     for name in ["seen", "unseen"] {
-        let ask = request!(MetadataRequest: topics?[name = Some(n(name))]);
-        assert_eq!(codes(&ann.call(&ask, 12).await.unwrap()), [29]);
+        let metadata = request!(MetadataRequest: topics?[name = Some(n(name))]);
+        assert_eq!(codes(&ann.call(&metadata, 12).await.unwrap()), [29]);
         assert_eq!(codes(&ops::metadata(&mut admin, name).await.unwrap()), [3]);
     }
     let create = request!(CreateTopicsRequest: timeout_ms = 9000,
@@ -218,7 +218,7 @@ async fn creating_needs_create_and_shows_no_configs_without_a_right_to_them() {
 }
 
 #[tokio::test]
-async fn filters_find_what_kafka_finds() {
+async fn acl_filters_match_as_in_kafka() {
     let (target, _secured) = start(&["ann"], &[]);
     let mut admin = target.connect().await;
     let prefixed = request!(CreateAclsRequest: creations[resource_type = 2, resource_name = n("fo"),

@@ -19,12 +19,12 @@ const ADMIN: &str = "admin-0123456789";
 const READERS: [&str; 2] = ["first-0123456789", "other-0123456789"];
 const WRONG: &str = "wrong-0123456789";
 
-struct Port {
+struct AdminPort {
     gateway: Gateway,
     dir: TempDir,
 }
 
-impl Port {
+impl AdminPort {
     /// Starts a broker with an authorizer. In `settings`, `{dir}` stands for the directory of the
     /// token files `admin` and `readers`.
     fn start(settings: &[&str]) -> Self {
@@ -90,8 +90,8 @@ impl Port {
 
 #[track_caller]
 fn eventually(condition: impl FnMut() -> bool) {
-    let (patience, pace) = (Duration::from_secs(30), Duration::from_millis(50));
-    assert!(poll_until(patience, pace, condition));
+    let (timeout, interval) = (Duration::from_secs(30), Duration::from_millis(50));
+    assert!(poll_until(timeout, interval, condition));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn with_an_authorizer_record_contents_and_actions_need_a_token() {
         ),
         (&["admin.token.file={dir}/admin"], true, None),
     ] {
-        let port = Port::start(settings);
+        let port = AdminPort::start(settings);
         port.gateway.command("produce t", "protected\n").unwrap();
         for path in [
             "/api/v1/topics/t/partitions/0/records",
@@ -141,7 +141,7 @@ fn with_an_authorizer_record_contents_and_actions_need_a_token() {
 
 #[test]
 fn a_removed_token_loses_its_access_its_sessions_and_its_streams() {
-    let (port, [removed, kept]) = (Port::with_tokens(), READERS);
+    let (port, [removed, kept]) = (AdminPort::with_tokens(), READERS);
     let cookies = [ADMIN, removed, kept].map(|it| port.sign_in(it));
     let signed_in = || cookies.each_ref().map(|it| port.is_signed_in(it));
     let mut stream = TcpStream::connect(port.gateway.admin_address()).unwrap();
@@ -189,7 +189,7 @@ fn a_removed_token_loses_its_access_its_sessions_and_its_streams() {
 
 #[test]
 fn wrong_tokens_are_logged_at_a_limited_rate() {
-    let port = Port::with_tokens();
+    let port = AdminPort::with_tokens();
     for _ in 0..200 {
         assert!(!port.accepts(WRONG));
         assert_eq!(
@@ -210,7 +210,7 @@ fn wrong_tokens_are_logged_at_a_limited_rate() {
 
 #[test]
 fn readers_cannot_sign_out_an_administrator() {
-    let port = Port::with_tokens();
+    let port = AdminPort::with_tokens();
     let admin = port.sign_in(ADMIN);
     let readers: Vec<_> = (0..257).map(|_| port.sign_in(READERS[0])).collect();
     let signed_in = [&admin, &readers[0], &readers[1]].map(|it| port.is_signed_in(it));

@@ -45,7 +45,7 @@ use kafka_protocol::protocol::StrBytes;
 use crate::kit::{Target, text};
 
 /// A resource type, a name and an operation, by Kafka's codes.
-type Right = (i8, &'static str, i8);
+type Permission = (i8, &'static str, i8);
 
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
@@ -90,7 +90,7 @@ async fn acl_count(admin: &mut RawClient) -> usize {
 }
 
 /// Adds new ACLs, and waits until they are in effect: Kafka responds earlier.
-async fn allow(admin: &mut RawClient, grants: &[(&str, Right)]) {
+async fn allow(admin: &mut RawClient, grants: &[(&str, Permission)]) {
     let (mut request, before) = (CreateAclsRequest::default(), acl_count(admin).await);
     for (user, (resource, name, operation)) in grants {
         fill!(request; creations[resource_type = *resource, resource_name = n(name),
@@ -99,12 +99,12 @@ async fn allow(admin: &mut RawClient, grants: &[(&str, Right)]) {
     }
     let results = admin.call(&request, 3).await.unwrap().results;
     assert!(results.iter().all(|it| it.error_code == 0), "{results:?}");
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..600 {
         if acl_count(admin).await == before + grants.len() {
             return;
         }
-        pace.tick().await;
+        ticker.tick().await;
     }
     panic!("the ACLs did not appear");
 }

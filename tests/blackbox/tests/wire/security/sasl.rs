@@ -10,9 +10,9 @@ use kafka_protocol::messages::MetadataRequest;
 use super::{n, start};
 use crate::kit::{on_kafka, skipped_on_kafka};
 
-async fn stranger(secured: &Secured) -> RawClient {
+async fn unauthenticated(secured: &Secured) -> RawClient {
     let client = RawClient::connect(secured.address("SASL_PLAINTEXT")).await;
-    client.unwrap().with_patience(Duration::from_mins(1))
+    client.unwrap().with_timeout(Duration::from_mins(1))
 }
 
 async fn is_closed(mut client: RawClient) -> bool {
@@ -23,18 +23,18 @@ async fn is_closed(mut client: RawClient) -> bool {
 }
 
 #[tokio::test]
-async fn a_stranger_gets_nothing() {
+async fn unauthenticated_client_is_disconnected() {
     let (target, secured) = start(&["ann"], &[]);
-    let mut client = stranger(&secured).await;
+    let mut client = unauthenticated(&secured).await;
     assert!(!ops::api_versions(&mut client).await.unwrap().is_empty());
     client.send(&MetadataRequest::default(), 1).await.unwrap();
     assert!(is_closed(client).await);
 
-    let mut client = stranger(&secured).await;
+    let mut client = unauthenticated(&secured).await;
     client.send_bytes(&600_000_u32.to_be_bytes()).await.unwrap();
     assert!(is_closed(client).await);
 
-    let mut client = stranger(&secured).await;
+    let mut client = unauthenticated(&secured).await;
     let unknown = request!(SaslHandshakeRequest: mechanism = n("GSSAPI"));
     let response = client.call(&unknown, 1).await.unwrap();
     assert_eq!(
@@ -45,7 +45,8 @@ async fn a_stranger_gets_nothing() {
 
     let mut responses = Vec::new();
     for (user, password) in [("ann", "wr0ng"), ("bob", PASSWORD)] {
-        let (mut client, (handshake, token)) = (stranger(&secured).await, plain(user, password));
+        let (mut client, (handshake, token)) =
+            (unauthenticated(&secured).await, plain(user, password));
         client.call(&handshake, 1).await.unwrap();
         responses.push(client.call(&token, 2).await.unwrap());
         assert!(is_closed(client).await);
@@ -71,7 +72,8 @@ async fn a_stranger_gets_nothing() {
 async fn tokens_follow_handshake_v0_without_a_header() {
     let (_target, secured) = start(&["ann"], &[]);
     for password in [PASSWORD, "wrong"] {
-        let (mut client, (handshake, token)) = (stranger(&secured).await, plain("ann", password));
+        let (mut client, (handshake, token)) =
+            (unauthenticated(&secured).await, plain("ann", password));
         assert_eq!(client.call(&handshake, 0).await.unwrap().error_code, 0);
         client.send_frame(&token.auth_bytes).await.unwrap();
         if password == PASSWORD {
@@ -87,7 +89,7 @@ async fn tokens_follow_handshake_v0_without_a_header() {
 }
 
 #[tokio::test]
-async fn a_session_ends_unless_its_user_renews_it() {
+async fn session_expires_unless_the_same_user_reauthenticates() {
     let (_target, secured) = start(&["ann", "bob"], &[("connections.max.reauth.ms", "2000")]);
     let mut idle = secured.connect("ann").await;
     let (mut renewed, mut changed) = (secured.connect("ann").await, secured.connect("ann").await);
@@ -106,12 +108,12 @@ async fn a_session_ends_unless_its_user_renews_it() {
 }
 
 #[tokio::test]
-async fn a_stalled_stranger_is_closed_while_others_are_served() {
+async fn stalled_unauthenticated_client_is_closed_while_others_are_served() {
     if skipped_on_kafka() {
         return;
     }
     let (_target, secured) = start(&["ann"], &[]);
-    let mut stalled = stranger(&secured).await;
+    let mut stalled = unauthenticated(&secured).await;
     stalled.send_bytes(&[0, 0, 0, 100, 0]).await.unwrap();
     let mut ann = secured.connect("ann").await;
     assert!(is_closed(stalled).await);

@@ -9,7 +9,7 @@ use blackbox::gatewayproc::GatewayOptions;
 use blackbox::http;
 use blackbox::migration::{MIRROR, expect, expect_text};
 use blackbox::process::repository;
-use blackbox::raw::route::{self, Duty};
+use blackbox::raw::route::{self, Role};
 use blackbox::raw::{fetch, ops};
 use blackbox::secured::{PASSWORD, Secured};
 use blackbox::wallclock::poll_until;
@@ -123,10 +123,10 @@ async fn no_config_response_has_a_secret() {
     let id = ops::metadata(&mut admin, "t").await.unwrap().brokers[0]
         .node_id
         .0;
-    let ask = request!(DescribeConfigsRequest: include_synonyms = true,
+    let describe = request!(DescribeConfigsRequest: include_synonyms = true,
         resources[resource_type = 4, resource_name = n(&id.to_string()),
             configuration_keys = None]);
-    let configs = format!("{:?}", admin.call(&ask, 4).await.unwrap());
+    let configs = format!("{:?}", admin.call(&describe, 4).await.unwrap());
     assert!(configs.contains("ssl.keystore.password") && !configs.contains(PASSWORD));
 }
 
@@ -210,7 +210,7 @@ async fn changes_reach_every_broker_and_outlive_the_controller() {
             file(dir.path(), "p", "pw")
         ),
     );
-    let mut admin = route::connect(&other, Duty::Partition("t", 0))
+    let mut admin = route::connect(&other, Role::Partition("t", 0))
         .await
         .unwrap();
     allow(

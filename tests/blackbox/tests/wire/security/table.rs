@@ -10,25 +10,26 @@ use kafka_protocol::protocol::Request;
 use uuid::Uuid;
 
 use super::{
-    ALTER, CREATE, DELETE, DESCRIBE, GROUP, READ, Right, TOPIC, TXN, WRITE, allow, codes, n, start,
+    ALTER, CREATE, DELETE, DESCRIBE, GROUP, Permission, READ, TOPIC, TXN, WRITE, allow, codes, n,
+    start,
 };
-use crate::apis::SERVED;
+use crate::apis::SUPPORTED_APIS;
 use crate::kit::{P, plain};
 
 /// A required permission, and the error code returned without it.
-type Need = (Right, i16);
+type Requirement = (Permission, i16);
 
 struct Row {
     key: i16,
     versions: RangeInclusive<i16>,
-    needs: Vec<Need>,
+    needs: Vec<Requirement>,
     encode: Box<dyn Fn(i16) -> Bytes>,
     decode: fn(Bytes, i16) -> Box<dyn Debug>,
 }
 
 fn row<R: Request<Response: Debug + 'static>>(
     versions: RangeInclusive<i16>,
-    needs: &[Need],
+    needs: &[Requirement],
     build: impl Fn(i16) -> R + 'static,
 ) -> Row {
     Row {
@@ -199,13 +200,13 @@ fn zeros(key: i16, version: i16, response: &impl Debug) -> Vec<&'static str> {
 #[test]
 fn every_api_has_a_row() {
     let rows = rows(Uuid::nil());
-    for (key, ..) in SERVED {
+    for (key, ..) in SUPPORTED_APIS {
         assert!(rows.iter().any(|row| row.key == key), "API key {key}");
     }
 }
 
 #[tokio::test]
-async fn every_api_checks_what_kafka_checks() {
+async fn every_api_requires_the_same_acls_as_kafka() {
     // User `uR-L` has the permissions of row R, except the one at index L.
     let users = rows(Uuid::nil()).into_iter().enumerate();
     let users =
@@ -231,7 +232,10 @@ async fn every_api_checks_what_kafka_checks() {
     super::acls::commit(&mut admin, "g", "t").await;
     let mut wrong = Vec::new();
     for ((row, lacks), user) in cases {
-        let (key, min, max) = SERVED.into_iter().find(|it| it.0 == row.key).unwrap();
+        let (key, min, max) = SUPPORTED_APIS
+            .into_iter()
+            .find(|it| it.0 == row.key)
+            .unwrap();
         let mut client = secured.connect(user).await;
         for version in (min..=max).filter(|it| row.versions.contains(it)) {
             client.send_bytes(&(row.encode)(version)).await.unwrap();
@@ -255,5 +259,5 @@ async fn every_api_checks_what_kafka_checks() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }

@@ -4,34 +4,36 @@ use std::time::Duration;
 
 use blackbox::raw::ops;
 
-use super::reading::{aborted, bases, committed, fetch, latest, open};
+use super::reading::{aborted, base_offsets, fetch, latest_offset, open_txn, read_committed};
 use super::{TV1, batch, finish, send};
-use crate::kit::{P, Target, differs, end_of, now_ms, on_kafka, produce_request, skipped_on_kafka};
+use crate::kit::{
+    P, Target, differs, end_offset, now_ms, on_kafka, produce_request, skipped_on_kafka,
+};
 use crate::reading::partitions;
 use crate::txn_apis::{
-    add, await_state, begin, connect, describe, end, id_of, init_by, init_request, produce,
+    add, await_state, connect, describe, end, id_of, init_request, init_with, new_session, produce,
 };
 
 /// After a crash Kafka may drop markers, depending on whether the coordinator's log or the
 /// partition gets a leader first.
-const DROPPED: &str = "markers-without-a-leader";
+const MARKERS_DROPPED: &str = "markers-without-a-leader";
 
 #[tokio::test]
-async fn after_kill_9_readers_see_what_they_saw() {
+async fn transaction_visibility_is_unchanged_after_kill_9() {
     let target = Target::start(&[]);
     target.with_topic("killed", 1).await;
-    let (mut client, gone) = open(&target, "killed/a").await;
+    let (mut client, aborted_session) = open_txn(&target, "killed/a").await;
     let sent = send(
         &mut client,
         "killed/a",
         "killed",
-        P(gone.0, gone.1, 0, 2),
+        P(aborted_session.0, aborted_session.1, 0, 2),
         TV1,
     )
     .await;
     assert_eq!(sent, (0, 0));
-    finish(&mut client, "killed/a", gone, false).await;
-    let (mut client, (pid, epoch)) = open(&target, "killed/b").await;
+    finish(&mut client, "killed/a", aborted_session, false).await;
+    let (mut client, (pid, epoch)) = open_txn(&target, "killed/b").await;
     let first = P(pid, epoch, 0, 1);
     assert_eq!(
         send(&mut client, "killed/b", "killed", first, TV1).await,
@@ -43,11 +45,15 @@ async fn after_kill_9_readers_see_what_they_saw() {
         target.kill_and_restart();
         client = connect(&target, "killed/b").await;
         ops::await_topic(&mut client, "killed", 1).await.unwrap();
-        let request = committed("killed", 0);
-        let answer = client.call(&request, 12).await.unwrap();
-        let answer = &partitions(&answer)[0];
-        assert_eq!(answer.last_stable_offset, 3, "round {round}");
-        assert_eq!(aborted(answer), Some(vec![(gone.0, 0)]), "round {round}");
+        let request = read_committed("killed", 0);
+        let response = client.call(&request, 12).await.unwrap();
+        let response = &partitions(&response)[0];
+        assert_eq!(response.last_stable_offset, 3, "round {round}");
+        assert_eq!(
+            aborted(response),
+            Some(vec![(aborted_session.0, 0)]),
+            "round {round}"
+        );
         // The transaction continues without a new AddPartitionsToTxn, and the retry is
         // deduplicated.
         assert_eq!(
@@ -64,20 +70,20 @@ async fn after_kill_9_readers_see_what_they_saw() {
     client = connect(&target, "killed/b").await;
     await_state(&mut client, "killed/b", "CompleteCommit").await;
     ops::await_topic(&mut client, "killed", 1).await.unwrap();
-    let answer = client.call(&committed("killed", 3), 12).await.unwrap();
-    let answer = &partitions(&answer)[0];
-    let end = end_of(&mut client, "killed").await;
+    let response = client.call(&read_committed("killed", 3), 12).await.unwrap();
+    let response = &partitions(&response)[0];
+    let end = end_offset(&mut client, "killed").await;
     // Kafka may also write the marker a second time, or never.
-    let once = differs(DROPPED, vec![(3, 4), (5, 5), (6, 6)], vec![(5, 5)]);
-    let found = (answer.last_stable_offset, end);
+    let once = differs(MARKERS_DROPPED, vec![(3, 4), (5, 5), (6, 6)], vec![(5, 5)]);
+    let found = (response.last_stable_offset, end);
     assert!(once.contains(&found), "last stable offset, end: {found:?}");
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 /// The transitions of a transactional ID, each as `(from, to, gapBefore)`.
 fn history(target: &Target, id: &str) -> Vec<(String, String, bool)> {
-    let answer = target.admin(&format!("/api/v1/transactions/{id}/history"));
-    let body = &answer.body;
+    let response = target.admin(&format!("/api/v1/transactions/{id}/history"));
+    let body = &response.body;
     let history: serde_json::Value = serde_json::from_str(body).unwrap();
     let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
     let transitions = history["transitions"].as_array().unwrap().iter();
@@ -99,7 +105,7 @@ async fn after_kill_9_each_step_is_in_the_history_once() {
     }
     let target = Target::start(&[]);
     target.with_topic("steps", 1).await;
-    let (mut client, session) = open(&target, "steps").await;
+    let (mut client, session) = open_txn(&target, "steps").await;
     let batch = P(session.0, session.1, 0, 1);
     let sent = send(&mut client, "steps", "steps", batch, TV1).await;
     assert_eq!(sent, (0, 0));
@@ -115,10 +121,10 @@ async fn after_kill_9_each_step_is_in_the_history_once() {
     // repeats that transition.
     for round in 0..3 {
         // The history is written asynchronously, after the transition.
-        let mut pace = tokio::time::interval(Duration::from_millis(20));
+        let mut ticker = tokio::time::interval(Duration::from_millis(20));
         let mut left = 3_000;
         while history(&target, "steps").len() < steps.len() && left > 0 {
-            pace.tick().await;
+            ticker.tick().await;
             left -= 1;
         }
         assert_eq!(history(&target, "steps"), steps, "round {round}");
@@ -127,23 +133,23 @@ async fn after_kill_9_each_step_is_in_the_history_once() {
         await_state(&mut client, "steps", "CompleteCommit").await;
     }
     assert_eq!(history(&target, "steps"), steps);
-    target.log_is_clean(&[]);
+    target.assert_log_clean(&[]);
 }
 
 #[tokio::test]
-async fn t46_what_was_not_decided_before_a_kill_goes_on_or_times_out() {
-    let reaps = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
-    let target = Target::start(&[(reaps, "100")]);
+async fn open_transaction_survives_a_kill_and_then_times_out() {
+    let reaper_interval = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
+    let target = Target::start(&[(reaper_interval, "100")]);
     target.with_topic("t46", 1).await;
     let mut client = connect(&target, "t46").await;
     // Kafka needs longer because it starts slowly. On Fencepost, the timeout only has to outlast
     // the Produce.
     let timeout_ms = if on_kafka() { 40_000 } else { 15_000 };
     let request = init_request("t46", (-1, -1)).with_transaction_timeout_ms(timeout_ms);
-    let (code, pid, epoch) = init_by(&mut client, &request, 4).await;
+    let (code, pid, epoch) = init_with(&mut client, &request, 4).await;
     assert_eq!((code, epoch), (0, 0));
-    let of = [("t46", &[0][..])];
-    assert_eq!(add(&mut client, "t46", (pid, 0), &of, 3).await, [0]);
+    let to_add = [("t46", &[0][..])];
+    assert_eq!(add(&mut client, "t46", (pid, 0), &to_add, 3).await, [0]);
     let sent = send(&mut client, "t46", "t46", P(pid, 0, 0, 1), TV1).await;
     assert_eq!(sent, (0, 0));
     target.kill_and_restart();
@@ -152,31 +158,28 @@ async fn t46_what_was_not_decided_before_a_kill_goes_on_or_times_out() {
     if now_ms() < found.transaction_start_time_ms + i64::from(timeout_ms) {
         assert_eq!(found.transaction_state.as_str(), "Ongoing");
     }
-    let aborted_by_time = await_state(&mut client, "t46", "CompleteAbort").await;
-    let session = (
-        aborted_by_time.producer_id.0,
-        aborted_by_time.producer_epoch,
-    );
+    let timed_out = await_state(&mut client, "t46", "CompleteAbort").await;
+    let session = (timed_out.producer_id.0, timed_out.producer_epoch);
     assert_eq!(session, (pid, 1));
     ops::await_topic(&mut client, "t46", 1).await.unwrap();
-    let seen = fetch(&mut client, &committed("t46", 0)).await;
+    let seen = fetch(&mut client, &read_committed("t46", 0)).await;
     assert_eq!(
-        (bases(&seen), aborted(&seen)),
+        (base_offsets(&seen), aborted(&seen)),
         (vec![0, 1], Some(vec![(pid, 0)]))
     );
     assert_eq!(end(&mut client, "t46", (pid, 0), true, 3).await.0, 90);
 }
 
 #[tokio::test]
-async fn t47_what_was_decided_before_a_kill_reaches_every_partition() {
+async fn commit_decided_before_a_kill_reaches_every_partition() {
     const PARTITIONS: i32 = 40;
     let target = Target::start(&[]);
     target.with_topic("t47", PARTITIONS).await;
     let mut client = connect(&target, "t47").await;
-    let (pid, epoch) = begin(&mut client, "t47").await;
+    let (pid, epoch) = new_session(&mut client, "t47").await;
     let numbers: Vec<i32> = (0..PARTITIONS).collect();
-    let of = [("t47", &numbers[..])];
-    let added = add(&mut client, "t47", (pid, epoch), &of, 3).await;
+    let to_add = [("t47", &numbers[..])];
+    let added = add(&mut client, "t47", (pid, epoch), &to_add, 3).await;
     assert!(added.iter().all(|code| *code == 0), "{added:?}");
     let data: Vec<_> = numbers
         .iter()
@@ -198,22 +201,22 @@ async fn t47_what_was_decided_before_a_kill_reaches_every_partition() {
     let ends = ops::list_offsets(&mut client, "t47", PARTITIONS, ops::LATEST);
     let ends = ends.await.unwrap();
     // A duplicate marker is harmless, but Fencepost never writes one.
-    let allowed = differs(DROPPED, vec![1, 2, 3], vec![2]);
+    let allowed = differs(MARKERS_DROPPED, vec![1, 2, 3], vec![2]);
     for (number, end) in ends.iter().enumerate() {
         assert!(allowed.contains(end), "partition {number} ends at {end}");
     }
     if ends[0] == 1 {
         // Kafka dropped the marker, so read_committed consumers are blocked forever.
-        assert_eq!(latest(&mut client, "t47", 1).await, 0);
+        assert_eq!(latest_offset(&mut client, "t47", 1).await, 0);
         return;
     }
     assert_eq!(
-        latest(&mut client, "t47", 1).await,
-        end_of(&mut client, "t47").await
+        latest_offset(&mut client, "t47", 1).await,
+        end_offset(&mut client, "t47").await
     );
-    let seen = fetch(&mut client, &committed("t47", 0)).await;
+    let seen = fetch(&mut client, &read_committed("t47", 0)).await;
     assert_eq!(
-        (bases(&seen)[..2].to_vec(), aborted(&seen)),
+        (base_offsets(&seen)[..2].to_vec(), aborted(&seen)),
         (vec![0, 1], Some(vec![]))
     );
 }

@@ -1,9 +1,9 @@
 //! Transactions on partitions: verification, markers, and visibility to consumers.
 
 mod crashes;
-mod held;
+mod held_markers;
 mod reading;
-mod reuse;
+mod sequence_reuse;
 mod verification;
 
 use blackbox::raw::{RawClient, ops};
@@ -38,8 +38,8 @@ async fn send(
 ) -> (i16, i64) {
     let mut request = produce_request(topic, &[(0, Some(batch(producer)))]);
     request.transactional_id = Some(txn_apis::id_of(id));
-    let answer = &txn_apis::produce(client, &request, version).await[0];
-    (answer.error_code, answer.base_offset)
+    let response = &txn_apis::produce(client, &request, version).await[0];
+    (response.error_code, response.base_offset)
 }
 
 /// Ends a TV1 transaction, and waits for its markers.
@@ -71,6 +71,6 @@ async fn abort(
         .with_topics(vec![topic])
         .with_coordinator_epoch(coordinator_epoch);
     let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
-    let answer = client.call(&request, 1).await.unwrap();
-    answer.markers[0].topics[0].partitions[0].error_code
+    let response = client.call(&request, 1).await.unwrap();
+    response.markers[0].topics[0].partitions[0].error_code
 }

@@ -10,39 +10,39 @@ use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest};
 use super::{TV1, finish, send};
 use crate::kit::{P, Target, plain, produce};
 use crate::reading::{fetch_request, partitions, records};
-use crate::txn_apis::{Session, add, begin, connect};
+use crate::txn_apis::{Session, add, connect, new_session};
 
 const VERSION: i16 = 12;
 
 /// Starts a new session and adds partition 0 to its transaction. The topic is the part of `id`
 /// before any `/`.
-pub(super) async fn open(target: &Target, id: &str) -> (RawClient, Session) {
+pub(super) async fn open_txn(target: &Target, id: &str) -> (RawClient, Session) {
     let mut client = connect(target, id).await;
-    let session = begin(&mut client, id).await;
-    again(&mut client, id, session).await;
+    let session = new_session(&mut client, id).await;
+    add_partition(&mut client, id, session).await;
     (client, session)
 }
 
-async fn again(client: &mut RawClient, id: &str, session: Session) {
+async fn add_partition(client: &mut RawClient, id: &str, session: Session) {
     let topic = id.split('/').next().unwrap();
-    let of = [(topic, &[0][..])];
-    assert_eq!(add(client, id, session, &of, 3).await, [0]);
+    let to_add = [(topic, &[0][..])];
+    assert_eq!(add(client, id, session, &to_add, 3).await, [0]);
 }
 
-pub(super) fn committed(topic: &str, offset: i64) -> FetchRequest {
+pub(super) fn read_committed(topic: &str, offset: i64) -> FetchRequest {
     fetch_request(topic, &[(0, offset)]).with_isolation_level(1)
 }
 
 pub(super) async fn fetch(client: &mut RawClient, request: &FetchRequest) -> PartitionData {
     let response = client.call(request, VERSION).await.unwrap();
-    let answer = partitions(&response).remove(0);
-    assert_eq!(answer.error_code, 0);
-    answer
+    let partition = partitions(&response).remove(0);
+    assert_eq!(partition.error_code, 0);
+    partition
 }
 
 /// The base offsets of the fetched batches.
-pub(super) fn bases(answer: &PartitionData) -> Vec<i64> {
-    let (bytes, mut rest) = (records(answer), 0);
+pub(super) fn base_offsets(partition: &PartitionData) -> Vec<i64> {
+    let (bytes, mut rest) = (records(partition), 0);
     let mut bases = Vec::new();
     while let Some(head) = bytes.get(rest..rest + 12) {
         bases.push(i64::from_be_bytes(head[..8].try_into().unwrap()));
@@ -53,8 +53,8 @@ pub(super) fn bases(answer: &PartitionData) -> Vec<i64> {
 }
 
 /// The producer ID and first offset of each aborted transaction in the response.
-pub(super) fn aborted(answer: &PartitionData) -> Option<Vec<(i64, i64)>> {
-    let listed = answer.aborted_transactions.as_ref()?;
+pub(super) fn aborted(partition: &PartitionData) -> Option<Vec<(i64, i64)>> {
+    let listed = partition.aborted_transactions.as_ref()?;
     let mut listed: Vec<_> = listed
         .iter()
         .map(|txn| (txn.producer_id.0, txn.first_offset))
@@ -63,7 +63,7 @@ pub(super) fn aborted(answer: &PartitionData) -> Option<Vec<(i64, i64)>> {
     Some(listed)
 }
 
-pub(super) async fn latest(client: &mut RawClient, topic: &str, isolation: i8) -> i64 {
+pub(super) async fn latest_offset(client: &mut RawClient, topic: &str, isolation: i8) -> i64 {
     let partition = ListOffsetsPartition::default()
         .with_current_leader_epoch(-1)
         .with_timestamp(ops::LATEST);
@@ -74,57 +74,63 @@ pub(super) async fn latest(client: &mut RawClient, topic: &str, isolation: i8) -
         .with_replica_id(BrokerId(-1))
         .with_isolation_level(isolation)
         .with_topics(vec![topic]);
-    let answer = client.call(&request, 7).await.unwrap();
-    let partition = &answer.topics[0].partitions[0];
+    let response = client.call(&request, 7).await.unwrap();
+    let partition = &response.topics[0].partitions[0];
     assert_eq!(partition.error_code, 0);
     partition.offset
 }
 
 #[tokio::test]
-async fn r01_r06_an_open_transaction_holds_committed_readers() {
+async fn open_transaction_blocks_read_committed_consumers() {
     let target = Target::shared();
     target.with_topic("r01", 1).await;
-    let (mut client, (pid, epoch)) = open(&target, "r01").await;
+    let (mut client, (pid, epoch)) = open_txn(&target, "r01").await;
     assert_eq!(produce(&mut client, "r01", plain(5)).await, (0, 0));
     assert_eq!(
         send(&mut client, "r01", "r01", P(pid, epoch, 0, 1), TV1).await,
         (0, 5)
     );
     assert_eq!(produce(&mut client, "r01", plain(4)).await, (0, 6));
-    let seen = fetch(&mut client, &committed("r01", 0)).await;
+    let seen = fetch(&mut client, &read_committed("r01", 0)).await;
     assert_eq!((seen.high_watermark, seen.last_stable_offset), (10, 5));
-    assert_eq!((bases(&seen), aborted(&seen)), (vec![0], Some(vec![])));
+    assert_eq!(
+        (base_offsets(&seen), aborted(&seen)),
+        (vec![0], Some(vec![]))
+    );
     let seen = fetch(&mut client, &fetch_request("r01", &[(0, 0)])).await;
     assert_eq!((seen.high_watermark, seen.last_stable_offset), (10, 5));
-    assert_eq!((bases(&seen), aborted(&seen)), (vec![0, 5, 6], None));
+    assert_eq!((base_offsets(&seen), aborted(&seen)), (vec![0, 5, 6], None));
     // A fetch past the last stable offset returns no records and no error.
-    let seen = fetch(&mut client, &committed("r01", 7)).await;
-    assert_eq!((bases(&seen), aborted(&seen)), (vec![], Some(vec![])));
-    assert_eq!(latest(&mut client, "r01", 1).await, 5);
-    assert_eq!(latest(&mut client, "r01", 0).await, 10);
+    let seen = fetch(&mut client, &read_committed("r01", 7)).await;
+    assert_eq!(
+        (base_offsets(&seen), aborted(&seen)),
+        (vec![], Some(vec![]))
+    );
+    assert_eq!(latest_offset(&mut client, "r01", 1).await, 5);
+    assert_eq!(latest_offset(&mut client, "r01", 0).await, 10);
     finish(&mut client, "r01", (pid, epoch), true).await;
-    assert_eq!(latest(&mut client, "r01", 1).await, 11);
+    assert_eq!(latest_offset(&mut client, "r01", 1).await, 11);
     // The marker is returned as a batch, so consumers can advance past it.
-    let seen = fetch(&mut client, &committed("r01", 10)).await;
-    assert_eq!(bases(&seen), [10]);
+    let seen = fetch(&mut client, &read_committed("r01", 10)).await;
+    assert_eq!(base_offsets(&seen), [10]);
 }
 
 #[tokio::test]
-async fn r03_r04_readers_learn_of_the_aborts_that_they_can_meet() {
+async fn fetch_lists_the_aborted_transactions_in_its_range() {
     let target = Target::shared();
     target.with_topic("r03", 1).await;
-    let (mut client, (pid, epoch)) = open(&target, "r03").await;
+    let (mut client, (pid, epoch)) = open_txn(&target, "r03").await;
     assert_eq!(
         send(&mut client, "r03", "r03", P(pid, epoch, 0, 4), TV1).await,
         (0, 0)
     );
     finish(&mut client, "r03", (pid, epoch), false).await;
     let from = async |client: &mut RawClient, offset| {
-        aborted(&fetch(client, &committed("r03", offset)).await)
+        aborted(&fetch(client, &read_committed("r03", offset)).await)
     };
     assert_eq!(from(&mut client, 3).await, Some(vec![(pid, 0)]));
     assert_eq!(from(&mut client, 5).await, Some(vec![]));
-    again(&mut client, "r03", (pid, epoch)).await;
+    add_partition(&mut client, "r03", (pid, epoch)).await;
     assert_eq!(
         send(&mut client, "r03", "r03", P(pid, epoch, 4, 2), TV1).await,
         (0, 5)
@@ -133,15 +139,18 @@ async fn r03_r04_readers_learn_of_the_aborts_that_they_can_meet() {
     assert_eq!(from(&mut client, 0).await, Some(vec![(pid, 0), (pid, 5)]));
     assert_eq!(from(&mut client, 5).await, Some(vec![(pid, 5)]));
     let all = fetch(&mut client, &fetch_request("r03", &[(0, 0)])).await;
-    assert_eq!((bases(&all), aborted(&all)), (vec![0, 4, 5, 7], None));
+    assert_eq!(
+        (base_offsets(&all), aborted(&all)),
+        (vec![0, 4, 5, 7], None)
+    );
 }
 
 #[tokio::test]
-async fn transactions_that_overlap_are_told_apart() {
+async fn interleaved_transactions_have_independent_outcomes() {
     let target = Target::shared();
     target.with_topic("overlap", 1).await;
-    let (mut one, a) = open(&target, "overlap/a").await;
-    let (mut two, b) = open(&target, "overlap/b").await;
+    let (mut one, a) = open_txn(&target, "overlap/a").await;
+    let (mut two, b) = open_txn(&target, "overlap/b").await;
     let put = async |client: &mut RawClient, id, session: Session, sequence| {
         send(
             client,
@@ -157,52 +166,52 @@ async fn transactions_that_overlap_are_told_apart() {
     assert_eq!(put(&mut one, "overlap/a", a, 1).await, (0, 2));
     finish(&mut two, "overlap/b", b, false).await;
     // An earlier open transaction holds the last stable offset below the completed one.
-    let seen = fetch(&mut one, &committed("overlap", 0)).await;
+    let seen = fetch(&mut one, &read_committed("overlap", 0)).await;
     assert_eq!((seen.high_watermark, seen.last_stable_offset), (4, 0));
     finish(&mut one, "overlap/a", a, true).await;
-    let seen = fetch(&mut one, &committed("overlap", 0)).await;
+    let seen = fetch(&mut one, &read_committed("overlap", 0)).await;
     assert_eq!(
-        (seen.last_stable_offset, bases(&seen)),
+        (seen.last_stable_offset, base_offsets(&seen)),
         (5, vec![0, 1, 2, 3, 4])
     );
     assert_eq!(aborted(&seen), Some(vec![(b.0, 1)]));
 }
 
 #[tokio::test]
-async fn r12_a_marker_wakes_who_waits_at_the_last_stable_offset() {
+async fn marker_wakes_a_fetch_waiting_at_the_last_stable_offset() {
     let target = Target::shared();
     target.with_topic("r12", 1).await;
-    let (mut client, (pid, epoch)) = open(&target, "r12").await;
+    let (mut client, (pid, epoch)) = open_txn(&target, "r12").await;
     assert_eq!(
         send(&mut client, "r12", "r12", P(pid, epoch, 0, 1), TV1).await,
         (0, 0)
     );
     let mut reader = target.connect().await;
     // Far longer than the test: only the marker can end the wait.
-    let request = committed("r12", 0).with_max_wait_ms(600_000);
+    let request = read_committed("r12", 0).with_max_wait_ms(600_000);
     reader.send(&request, VERSION).await.unwrap();
     finish(&mut client, "r12", (pid, epoch), true).await;
     let woken = reader.receive::<FetchRequest>(VERSION);
     let woken = tokio::time::timeout(Duration::from_mins(2), woken).await;
     let (_, response) = woken.expect("it is woken").unwrap();
-    let answer = &partitions(&response)[0];
-    assert_eq!(answer.last_stable_offset, 2);
-    assert_eq!(bases(answer)[0], 0);
+    let partition = &partitions(&response)[0];
+    assert_eq!(partition.last_stable_offset, 2);
+    assert_eq!(base_offsets(partition)[0], 0);
 }
 
 /// Records count once they become readable, whether they were written before or after the fetch
 /// arrived.
 #[tokio::test]
-async fn r12_what_a_marker_shows_counts_for_the_least_bytes() {
+async fn records_exposed_by_a_marker_count_toward_min_bytes() {
     let target = Target::shared();
     target.with_topic("r12-least", 1).await;
-    let (mut client, (pid, epoch)) = open(&target, "r12-least").await;
+    let (mut client, (pid, epoch)) = open_txn(&target, "r12-least").await;
     let mut readers = Vec::new();
     for sequence in 0..4 {
-        let request = committed("r12-least", 0)
+        let request = read_committed("r12-least", 0)
             .with_max_wait_ms(600_000)
             .with_min_bytes(300);
-        let mut reader = target.connect().await.with_patience(Duration::from_mins(2));
+        let mut reader = target.connect().await.with_timeout(Duration::from_mins(2));
         reader.send(&request, VERSION).await.unwrap();
         assert!(reader.is_silent_for(Duration::from_millis(50)).await);
         readers.push(reader);
@@ -213,9 +222,9 @@ async fn r12_what_a_marker_shows_counts_for_the_least_bytes() {
     finish(&mut client, "r12-least", (pid, epoch), true).await;
     for reader in &mut readers {
         let (_, response) = reader.receive::<FetchRequest>(VERSION).await.unwrap();
-        let answer = &partitions(&response)[0];
-        assert_eq!(answer.last_stable_offset, 5);
-        assert_eq!(bases(answer), [0, 1, 2, 3, 4]);
-        assert!(records(answer).len() >= 300);
+        let partition = &partitions(&response)[0];
+        assert_eq!(partition.last_stable_offset, 5);
+        assert_eq!(base_offsets(partition), [0, 1, 2, 3, 4]);
+        assert!(records(partition).len() >= 300);
     }
 }

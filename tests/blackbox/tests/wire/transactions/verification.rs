@@ -4,15 +4,17 @@ use blackbox::raw::ops;
 use kafka_protocol::messages::ProduceRequest;
 
 use super::{TV1, TV2, abort, batch, finish, send};
-use crate::kit::{P, Target, answers, codes, differs, end_of, produce, produce_request};
-use crate::txn_apis::{self, BATCH_PASSES, add, begin, connect, end, id_of};
+use crate::kit::{
+    P, Target, codes, differs, end_offset, partition_responses, produce, produce_request,
+};
+use crate::txn_apis::{self, PRODUCE_RETRIABLE, add, connect, end, id_of, new_session};
 
 #[tokio::test]
 async fn a_first_batch_is_verified() {
     let target = Target::shared();
     target.with_topic("verified-first", 2).await;
     let mut client = connect(&target, "verified-first").await;
-    let (pid, epoch) = begin(&mut client, "verified-first").await;
+    let (pid, epoch) = new_session(&mut client, "verified-first").await;
     let first = P(pid, epoch, 0, 2);
     for (version, code) in [(TV1, 48), (10, 48), (11, 120)] {
         let sent = send(
@@ -45,7 +47,7 @@ async fn a_first_batch_is_verified() {
             .0,
         47
     );
-    assert_eq!(end_of(&mut client, "verified-first").await, 0);
+    assert_eq!(end_offset(&mut client, "verified-first").await, 0);
     let session = (pid, epoch);
     let both = [("verified-first", &[0, 1][..])];
     assert_eq!(
@@ -70,15 +72,15 @@ async fn a_first_batch_is_verified() {
     let outside = P(pid, epoch, 3, 1).batch();
     assert_eq!(produce(&mut client, "verified-first", outside).await.0, 48);
     finish(&mut client, "verified-first", session, true).await;
-    assert_eq!(end_of(&mut client, "verified-first").await, 4);
+    assert_eq!(end_offset(&mut client, "verified-first").await, 4);
 }
 
 #[tokio::test]
-async fn partitions_of_one_request_are_judged_one_by_one() {
+async fn partitions_of_one_request_are_verified_independently() {
     let target = Target::shared();
     target.with_topic("apart", 3).await;
     let mut client = connect(&target, "apart").await;
-    let (pid, epoch) = begin(&mut client, "apart").await;
+    let (pid, epoch) = new_session(&mut client, "apart").await;
     let some = [("apart", &[0, 1][..])];
     assert_eq!(
         add(&mut client, "apart", (pid, epoch), &some, 3).await,
@@ -94,32 +96,35 @@ async fn partitions_of_one_request_are_judged_one_by_one() {
         [53, 53, 53]
     );
     request.transactional_id = Some(id_of("apart"));
-    let mut judged = txn_apis::produce(&mut client, &request, TV1).await;
+    let mut results = txn_apis::produce(&mut client, &request, TV1).await;
     // Kafka may return the partitions in any order.
-    judged.sort_by_key(|one| one.index);
-    let judged: Vec<i16> = judged.iter().map(|one| one.error_code).collect();
-    assert_eq!(judged, [0, 0, 48]);
+    results.sort_by_key(|one| one.index);
+    let results: Vec<i16> = results.iter().map(|one| one.error_code).collect();
+    assert_eq!(results, [0, 0, 48]);
     finish(&mut client, "apart", (pid, epoch), false).await;
     let ends = ops::list_offsets(&mut client, "apart", 3, ops::LATEST).await;
     assert_eq!(ends.unwrap(), [2, 2, 0]);
 }
 
 #[tokio::test]
-async fn a_new_topic_of_an_old_name_is_not_in_the_transaction() {
+async fn recreated_topic_is_not_in_the_transaction() {
     let target = Target::shared();
     target.with_topic("renewed", 1).await;
     let mut client = connect(&target, "renewed").await;
-    let (pid, epoch) = begin(&mut client, "renewed").await;
-    let of = [("renewed", &[0][..])];
-    assert_eq!(add(&mut client, "renewed", (pid, epoch), &of, 1).await, [0]);
+    let (pid, epoch) = new_session(&mut client, "renewed").await;
+    let to_add = [("renewed", &[0][..])];
+    assert_eq!(
+        add(&mut client, "renewed", (pid, epoch), &to_add, 1).await,
+        [0]
+    );
     ops::delete_topic(&mut client, "renewed").await.unwrap();
-    let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(50));
     for _ in 0..1200 {
         let metadata = ops::metadata(&mut client, "renewed").await.unwrap();
         if metadata.topics[0].error_code == 3 {
             break;
         }
-        pace.tick().await;
+        ticker.tick().await;
     }
     let created = ops::create_topic(&mut client, "renewed", 1, &[]).await;
     created.unwrap();
@@ -130,27 +135,30 @@ async fn a_new_topic_of_an_old_name_is_not_in_the_transaction() {
         differs("recreated-in-a-transaction", (0, 0), (48, -1))
     );
     // The new topic can be added. Kafka has already stored the batch, and treats this as a retry.
-    assert_eq!(add(&mut client, "renewed", (pid, epoch), &of, 1).await, [0]);
+    assert_eq!(
+        add(&mut client, "renewed", (pid, epoch), &to_add, 1).await,
+        [0]
+    );
     let sent = send(&mut client, "renewed", "renewed", first, TV1).await;
     assert_eq!(sent, (0, 0));
     finish(&mut client, "renewed", (pid, epoch), true).await;
-    assert_eq!(end_of(&mut client, "renewed").await, 2);
+    assert_eq!(end_offset(&mut client, "renewed").await, 2);
 }
 
 #[tokio::test]
-async fn t49_sequences_go_on_where_the_epoch_stays() {
+async fn sequences_continue_across_transactions_in_one_epoch() {
     let target = Target::shared();
     target.with_topic("t49", 1).await;
     let mut client = connect(&target, "t49").await;
-    let (pid, epoch) = begin(&mut client, "t49").await;
-    let of = [("t49", &[0][..])];
-    assert_eq!(add(&mut client, "t49", (pid, epoch), &of, 3).await, [0]);
+    let (pid, epoch) = new_session(&mut client, "t49").await;
+    let to_add = [("t49", &[0][..])];
+    assert_eq!(add(&mut client, "t49", (pid, epoch), &to_add, 3).await, [0]);
     assert_eq!(
         send(&mut client, "t49", "t49", P(pid, epoch, 0, 10), TV1).await,
         (0, 0)
     );
     finish(&mut client, "t49", (pid, epoch), true).await;
-    assert_eq!(add(&mut client, "t49", (pid, epoch), &of, 3).await, [0]);
+    assert_eq!(add(&mut client, "t49", (pid, epoch), &to_add, 3).await, [0]);
     assert_eq!(
         send(&mut client, "t49", "t49", P(pid, epoch, 0, 1), TV1)
             .await
@@ -163,11 +171,11 @@ async fn t49_sequences_go_on_where_the_epoch_stays() {
 }
 
 #[tokio::test]
-async fn t50_a_batch_of_the_second_dialect_adds_its_partition() {
+async fn tv2_produce_adds_its_partition_implicitly() {
     let target = Target::shared();
     target.with_topic("t50", 1).await;
     let mut client = connect(&target, "t50").await;
-    let (pid, epoch) = begin(&mut client, "t50").await;
+    let (pid, epoch) = new_session(&mut client, "t50").await;
     // An unknown producer must start at sequence 0.
     assert_eq!(
         send(&mut client, "t50", "t50", P(pid, epoch, 3, 1), TV2)
@@ -207,15 +215,15 @@ async fn first_batches_do_not_overtake_each_other() {
     let target = Target::shared();
     target.with_topic("in-order", 1).await;
     let mut client = connect(&target, "in-order").await;
-    let (pid, epoch) = begin(&mut client, "in-order").await;
-    let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
-    let mut taken = 0;
+    let (pid, epoch) = new_session(&mut client, "in-order").await;
+    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(50));
+    let mut accepted = 0;
     for _ in 0..600 {
-        if taken == 5 {
+        if accepted == 5 {
             break;
         }
-        pace.tick().await;
-        let left = taken..5;
+        ticker.tick().await;
+        let left = accepted..5;
         for sequence in left.clone() {
             let mut request =
                 produce_request("in-order", &[(0, Some(batch(P(pid, epoch, sequence, 1))))]);
@@ -223,19 +231,19 @@ async fn first_batches_do_not_overtake_each_other() {
             client.send(&request, TV2).await.unwrap();
         }
         for sequence in left {
-            let (_, answer) = client.receive::<ProduceRequest>(TV2).await.unwrap();
-            let answer = &answers(&answer)[0];
-            if sequence != taken {
+            let (_, response) = client.receive::<ProduceRequest>(TV2).await.unwrap();
+            let response = &partition_responses(&response)[0];
+            if sequence != accepted {
                 // An earlier batch must be retried, so this one must be too.
-                assert!([19, 45, 51].contains(&answer.error_code), "{answer:?}");
-            } else if !BATCH_PASSES.contains(&answer.error_code) {
-                let sent = (answer.error_code, answer.base_offset);
+                assert!([19, 45, 51].contains(&response.error_code), "{response:?}");
+            } else if !PRODUCE_RETRIABLE.contains(&response.error_code) {
+                let sent = (response.error_code, response.base_offset);
                 assert_eq!(sent, (0, i64::from(sequence)));
-                taken += 1;
+                accepted += 1;
             }
         }
     }
-    assert_eq!(taken, 5);
+    assert_eq!(accepted, 5);
     assert_eq!(
         end(&mut client, "in-order", (pid, epoch), true, 5).await.0,
         0
@@ -243,20 +251,20 @@ async fn first_batches_do_not_overtake_each_other() {
 }
 
 #[tokio::test]
-async fn t32_an_older_session_appends_nowhere() {
+async fn fenced_producer_cannot_append_to_any_partition() {
     let target = Target::shared();
     for topic in ["touched", "untouched"] {
         target.with_topic(topic, 1).await;
     }
     let mut client = connect(&target, "t32").await;
-    let (pid, old) = begin(&mut client, "t32").await;
-    let of = [("touched", &[0][..])];
-    assert_eq!(add(&mut client, "t32", (pid, old), &of, 3).await, [0]);
+    let (pid, old) = new_session(&mut client, "t32").await;
+    let to_add = [("touched", &[0][..])];
+    assert_eq!(add(&mut client, "t32", (pid, old), &to_add, 3).await, [0]);
     assert_eq!(
         send(&mut client, "t32", "touched", P(pid, old, 0, 1), TV1).await,
         (0, 0)
     );
-    let (same, new) = begin(&mut client, "t32").await;
+    let (same, new) = new_session(&mut client, "t32").await;
     assert_eq!((same, new), (pid, old + 2));
     for topic in ["touched", "untouched"] {
         for version in [TV1, 11, TV2] {
@@ -271,7 +279,7 @@ async fn t32_an_older_session_appends_nowhere() {
 }
 
 #[tokio::test]
-async fn t40_markers_of_a_coordinator_that_was_replaced() {
+async fn markers_with_a_stale_coordinator_or_producer_epoch_are_rejected() {
     let target = Target::shared();
     let mut client = target.with_topic("t40", 1).await;
     let pid = 4_000_000_040;
@@ -279,7 +287,7 @@ async fn t40_markers_of_a_coordinator_that_was_replaced() {
     assert_eq!(abort(&mut client, "t40", (pid, 2), 8).await, 52);
     assert_eq!(abort(&mut client, "t40", (pid, 1), 9).await, 47);
     assert_eq!(abort(&mut client, "t40", (pid, 3), 9).await, 0);
-    assert_eq!(end_of(&mut client, "t40").await, 2);
+    assert_eq!(end_offset(&mut client, "t40").await, 2);
     // The partition knows the current epoch only from markers.
     assert_eq!(
         produce(&mut client, "t40", P(pid, 2, 0, 1).batch()).await.0,

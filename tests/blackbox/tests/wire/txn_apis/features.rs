@@ -16,26 +16,26 @@ async fn finalized(client: &mut RawClient) -> (i16, i64) {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text("wire"))
         .with_client_software_version(text("1"));
-    let answer = client.call(&request, 4).await.unwrap();
-    let mut supported = answer.supported_features.iter();
+    let response = client.call(&request, 4).await.unwrap();
+    let mut supported = response.supported_features.iter();
     let supported = supported.find(|feature| feature.name.as_str() == NAME);
     let supported = supported.map(|feature| (feature.min_version, feature.max_version));
     assert_eq!(supported, Some((0, 2)));
-    let mut levels = answer.finalized_features.iter();
+    let mut levels = response.finalized_features.iter();
     let level = levels.find(|feature| feature.name.as_str() == NAME);
     let level = level.map_or(0, |feature| feature.max_version_level);
-    (level, answer.finalized_features_epoch)
+    (level, response.finalized_features_epoch)
 }
 
 /// Waits for a level and returns the epoch. A Kafka broker learns of it asynchronously.
 async fn await_level(client: &mut RawClient, level: i16) -> i64 {
-    let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(50));
     for _ in 0..1200 {
         let (now, epoch) = finalized(client).await;
         if now == level {
             return epoch;
         }
-        pace.tick().await;
+        ticker.tick().await;
     }
     panic!("{NAME} does not come to {level}");
 }
@@ -56,17 +56,17 @@ async fn update(client: &mut RawClient, level: i16, kind: i8, v: i16, dry: bool)
     if v >= 1 {
         request.validate_only = dry;
     }
-    let answer = client.call(&request, v).await.unwrap();
-    assert_eq!(answer.error_message.is_some(), answer.error_code != 0);
-    if answer.error_code == 0 && v <= 1 {
-        assert_eq!(answer.results.len(), 1);
-        assert_eq!(answer.results[0].error_code, 0);
+    let response = client.call(&request, v).await.unwrap();
+    assert_eq!(response.error_message.is_some(), response.error_code != 0);
+    if response.error_code == 0 && v <= 1 {
+        assert_eq!(response.results.len(), 1);
+        assert_eq!(response.results[0].error_code, 0);
     }
-    answer.error_code
+    response.error_code
 }
 
 #[tokio::test]
-async fn a_level_is_changed_and_kept() {
+async fn transaction_version_is_updated_and_persisted() {
     let target = Target::start(&[]);
     let mut client = target.connect().await;
     let (level, mut epoch) = finalized(&mut client).await;
@@ -109,14 +109,14 @@ async fn a_level_is_changed_and_kept() {
 
 /// At level 0, groups use only the classic protocol.
 #[tokio::test]
-async fn the_level_of_groups_can_be_lowered_to_0() {
+async fn group_version_can_be_downgraded_to_0() {
     let target = Target::start(&[]);
     let mut client = target.connect().await;
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text("wire"))
         .with_client_software_version(text("1"));
-    let answer = client.call(&request, 4).await.unwrap();
-    let mut supported = answer.supported_features.iter();
+    let response = client.call(&request, 4).await.unwrap();
+    let mut supported = response.supported_features.iter();
     let supported = supported.find(|feature| feature.name.as_str() == "group.version");
     let supported = supported.map(|feature| (feature.min_version, feature.max_version));
     assert_eq!(supported, Some((0, 1)));
@@ -133,17 +133,17 @@ async fn the_level_of_groups_can_be_lowered_to_0() {
         let request = UpdateFeaturesRequest::default()
             .with_timeout_ms(30_000)
             .with_feature_updates(vec![update]);
-        let answer = client.call(&request, 2).await.unwrap();
-        assert_eq!(answer.error_code, code, "{level}");
+        let response = client.call(&request, 2).await.unwrap();
+        assert_eq!(response.error_code, code, "{level}");
     }
-    let answer = client.call(&request, 4).await.unwrap();
-    let mut finalized = answer.finalized_features.iter();
+    let response = client.call(&request, 4).await.unwrap();
+    let mut finalized = response.finalized_features.iter();
     let is_finalized = finalized.any(|feature| feature.name.as_str() == "group.version");
     assert!(on_kafka() || !is_finalized);
 }
 
 #[tokio::test]
-async fn a_cluster_begins_where_the_configuration_says() {
+async fn initial_transaction_version_comes_from_the_config() {
     if skipped_on_kafka() {
         return;
     }

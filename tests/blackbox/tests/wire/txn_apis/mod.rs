@@ -1,15 +1,15 @@
 //! Wire tests of the transaction coordinator's APIs, and request helpers that other tests share.
 
-mod adding;
-mod ending;
-mod exhausted;
+mod add_to_txn;
+mod describe_and_list;
+mod end_txn;
+mod epoch_exhaustion;
 mod features;
-mod inspecting;
+mod init_producer_id;
 pub(crate) mod markers;
-mod sessions;
-mod staging;
-mod time;
+mod timeouts;
 mod tools;
+mod txn_offset_commit;
 
 use std::time::Duration;
 
@@ -24,14 +24,14 @@ use kafka_protocol::messages::{
 };
 
 use crate::groups::group_id;
-use crate::kit::{Target, answers, text};
+use crate::kit::{Target, partition_responses, text};
 
 /// Retriable coordinator errors: `COORDINATOR_LOAD_IN_PROGRESS (14)`, `COORDINATOR_NOT_AVAILABLE
 /// (15)`, `NOT_COORDINATOR (16)` and `CONCURRENT_TRANSACTIONS (51)`.
-const PASSES: [i16; 4] = [14, 15, 16, 51];
+const RETRIABLE: [i16; 4] = [14, 15, 16, 51];
 /// Retriable errors of a transactional Produce, which the leader verifies with the coordinator:
 /// `NOT_ENOUGH_REPLICAS (19)` and `CONCURRENT_TRANSACTIONS (51)`.
-pub(crate) const BATCH_PASSES: [i16; 2] = [19, 51];
+pub(crate) const PRODUCE_RETRIABLE: [i16; 2] = [19, 51];
 
 /// A producer id and epoch.
 pub(crate) type Session = (i64, i16);
@@ -44,14 +44,15 @@ pub(crate) fn id_of(id: &str) -> TransactionalId {
 /// first FindCoordinator.
 pub(crate) async fn connect(target: &Target, id: &str) -> RawClient {
     let mut client = target.connect().await;
-    let mut pace = tokio::time::interval(Duration::from_millis(100));
+    let mut ticker = tokio::time::interval(Duration::from_millis(100));
     for _ in 0..1800 {
-        pace.tick().await;
+        ticker.tick().await;
         let request = FindCoordinatorRequest::default()
             .with_key(text(id))
             .with_key_type(1);
         let found = client.call(&request, 2).await.unwrap();
-        if found.error_code == 0 && !PASSES.contains(&describe(&mut client, id).await.error_code) {
+        if found.error_code == 0 && !RETRIABLE.contains(&describe(&mut client, id).await.error_code)
+        {
             return client;
         }
     }
@@ -60,47 +61,47 @@ pub(crate) async fn connect(target: &Target, id: &str) -> RawClient {
 
 /// An InitProducerId request with the maximum transaction timeout, so that the transactions of slow
 /// tests do not time out.
-pub(crate) fn init_request(id: &str, claim: Session) -> InitProducerIdRequest {
+pub(crate) fn init_request(id: &str, current: Session) -> InitProducerIdRequest {
     InitProducerIdRequest::default()
         .with_transactional_id(Some(id_of(id)))
         .with_transaction_timeout_ms(900_000)
-        .with_producer_id(ProducerId(claim.0))
-        .with_producer_epoch(claim.1)
+        .with_producer_id(ProducerId(current.0))
+        .with_producer_epoch(current.1)
 }
 
 /// Sends InitProducerId with retries. Returns the error code, producer ID and epoch.
-async fn init(client: &mut RawClient, id: &str, claim: Session, v: i16) -> (i16, i64, i16) {
-    init_by(client, &init_request(id, claim), v).await
+async fn init(client: &mut RawClient, id: &str, current: Session, v: i16) -> (i16, i64, i16) {
+    init_with(client, &init_request(id, current), v).await
 }
 
-pub(crate) async fn init_by(
+pub(crate) async fn init_with(
     client: &mut RawClient,
     request: &InitProducerIdRequest,
     v: i16,
 ) -> (i16, i64, i16) {
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     let mut code = 0;
     for _ in 0..600 {
-        pace.tick().await;
-        let answer = client.call(request, v).await.unwrap();
-        code = answer.error_code;
-        if !PASSES.contains(&code) {
-            return (code, answer.producer_id.0, answer.producer_epoch);
+        ticker.tick().await;
+        let response = client.call(request, v).await.unwrap();
+        code = response.error_code;
+        if !RETRIABLE.contains(&code) {
+            return (code, response.producer_id.0, response.producer_epoch);
         }
     }
     panic!("InitProducerId still answers {code}");
 }
 
 /// Starts a new session: sends InitProducerId without a current producer ID or epoch.
-pub(crate) async fn begin(client: &mut RawClient, id: &str) -> Session {
+pub(crate) async fn new_session(client: &mut RawClient, id: &str) -> Session {
     let (code, pid, epoch) = init(client, id, (-1, -1), 4).await;
     assert_eq!(code, 0, "{id}");
     (pid, epoch)
 }
 
 /// The topics and partitions of an AddPartitionsToTxn.
-fn topics(of: &[(&str, &[i32])]) -> Vec<AddPartitionsToTxnTopic> {
-    let topics = of.iter().map(|(topic, partitions)| {
+fn topics(to_add: &[(&str, &[i32])]) -> Vec<AddPartitionsToTxnTopic> {
+    let topics = to_add.iter().map(|(topic, partitions)| {
         AddPartitionsToTxnTopic::default()
             .with_name(ops::topic_name(topic))
             .with_partitions(partitions.to_vec())
@@ -113,16 +114,16 @@ pub(crate) async fn add_once(
     client: &mut RawClient,
     id: &str,
     session: Session,
-    of: &[(&str, &[i32])],
+    to_add: &[(&str, &[i32])],
     v: i16,
 ) -> Vec<i16> {
     let request = AddPartitionsToTxnRequest::default()
         .with_v3_and_below_transactional_id(id_of(id))
         .with_v3_and_below_producer_id(ProducerId(session.0))
         .with_v3_and_below_producer_epoch(session.1)
-        .with_v3_and_below_topics(topics(of));
-    let answer = client.call(&request, v).await.unwrap();
-    let mut topics = answer.results_by_topic_v3_and_below;
+        .with_v3_and_below_topics(topics(to_add));
+    let response = client.call(&request, v).await.unwrap();
+    let mut topics = response.results_by_topic_v3_and_below;
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     for topic in &mut topics {
         topic
@@ -138,14 +139,14 @@ pub(crate) async fn add(
     client: &mut RawClient,
     id: &str,
     session: Session,
-    of: &[(&str, &[i32])],
+    to_add: &[(&str, &[i32])],
     v: i16,
 ) -> Vec<i16> {
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..600 {
-        pace.tick().await;
-        let codes = add_once(client, id, session, of, v).await;
-        if !codes.iter().any(|code| PASSES.contains(code)) {
+        ticker.tick().await;
+        let codes = add_once(client, id, session, to_add, v).await;
+        if !codes.iter().any(|code| RETRIABLE.contains(code)) {
             return codes;
         }
     }
@@ -159,13 +160,13 @@ pub(crate) async fn produce(
     request: &ProduceRequest,
     v: i16,
 ) -> Vec<PartitionProduceResponse> {
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..600 {
-        pace.tick().await;
-        let answers = answers(&client.call(request, v).await.unwrap());
-        let mut codes = answers.iter().map(|answer| answer.error_code);
-        if !codes.any(|code| BATCH_PASSES.contains(&code)) {
-            return answers;
+        ticker.tick().await;
+        let responses = partition_responses(&client.call(request, v).await.unwrap());
+        let mut codes = responses.iter().map(|response| response.error_code);
+        if !codes.any(|code| PRODUCE_RETRIABLE.contains(&code)) {
+            return responses;
         }
     }
     panic!("Produce still asks for a retry");
@@ -179,11 +180,11 @@ pub(crate) async fn add_group(
     group: &str,
     v: i16,
 ) -> i16 {
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..600 {
-        pace.tick().await;
+        ticker.tick().await;
         let code = add_group_once(client, id, session, group, v).await;
-        if !PASSES.contains(&code) {
+        if !RETRIABLE.contains(&code) {
             return code;
         }
     }
@@ -223,15 +224,15 @@ pub(crate) async fn end(
     v: i16,
 ) -> (i16, i64, i16) {
     let request = end_request(id, session, commit);
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..600 {
-        pace.tick().await;
-        let answer: EndTxnResponse = client.call(&request, v).await.unwrap();
-        if !PASSES.contains(&answer.error_code) {
+        ticker.tick().await;
+        let response: EndTxnResponse = client.call(&request, v).await.unwrap();
+        if !RETRIABLE.contains(&response.error_code) {
             return (
-                answer.error_code,
-                answer.producer_id.0,
-                answer.producer_epoch,
+                response.error_code,
+                response.producer_id.0,
+                response.producer_epoch,
             );
         }
     }
@@ -241,17 +242,17 @@ pub(crate) async fn end(
 /// Sends DescribeTransactions for one ID.
 pub(crate) async fn describe(client: &mut RawClient, id: &str) -> TransactionState {
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![id_of(id)]);
-    let mut answer = client.call(&request, 0).await.unwrap();
-    assert_eq!(answer.transaction_states.len(), 1);
-    answer.transaction_states.remove(0)
+    let mut response = client.call(&request, 0).await.unwrap();
+    assert_eq!(response.transaction_states.len(), 1);
+    response.transaction_states.remove(0)
 }
 
 /// Waits until `id` is in `state`. Kafka completes a transaction after it responds to EndTxn.
 pub(crate) async fn await_state(client: &mut RawClient, id: &str, state: &str) -> TransactionState {
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     let mut last = String::new();
     for _ in 0..1200 {
-        pace.tick().await;
+        ticker.tick().await;
         let described = describe(client, id).await;
         if described.error_code == 0 && described.transaction_state.as_str() == state {
             return described;

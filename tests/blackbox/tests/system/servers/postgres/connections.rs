@@ -6,10 +6,10 @@ use blackbox::servers::{PASSWORD, Product, USER};
 
 use super::{Setup, await_sql, eventually, produce_once, with_topic};
 
-/// Two sessions are fewer than the broker may ask for. PgBouncer lets further clients wait.
+/// Two sessions are fewer than the broker may open. PgBouncer makes further clients wait.
 #[test]
 #[ignore = "stage servers: needs PostgreSQL and PgBouncer"]
-fn a_session_pooler_passes_on_the_settings_and_a_transaction_pooler_is_rejected() {
+fn session_pooler_keeps_settings_and_transaction_pooler_is_rejected() {
     let it = Setup::new(Product::Postgres);
     let (name, sql) = (&it.name, |sql: &str| it.server.sql(sql).unwrap());
     it.server.set("synchronous_commit", "off").unwrap();

@@ -104,7 +104,7 @@ fn a_list_of_hosts_follows_the_primary() {
 
 #[test]
 #[ignore = "stage stores: needs PostgreSQL"]
-fn a_host_that_accepts_connections_but_hangs_is_passed_over() {
+fn a_host_that_accepts_connections_but_hangs_is_skipped() {
     let it = Setup::new(Product::Postgres);
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let hosts = format!("@{},", silent.local_addr().unwrap());

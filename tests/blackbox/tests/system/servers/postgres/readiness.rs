@@ -16,7 +16,7 @@ fn await_readiness(broker: &Gateway, status: u16, part: &str) {
     });
 }
 
-/// Of its two shards, one has the topic `t` and the other is never written by a client.
+/// Starts a broker with two shards: one has the topic `t`, and no client writes to the other.
 fn with_idle_shard(it: &Setup) -> Gateway {
     let options = GatewayOptions {
         args: vec!["--store".to_owned(), it.url.clone()],
@@ -57,7 +57,7 @@ fn a_read_only_database_fails_readiness_until_it_allows_writes() {
 /// As on a full disk, updates of existing rows still succeed.
 #[test]
 #[ignore = "stage stores: needs PostgreSQL, and waits for several probes"]
-fn a_database_without_space_for_batches_fails_readiness_until_it_has_space() {
+fn a_full_database_fails_readiness_until_it_has_space() {
     let it = Setup::new(Product::Postgres);
     let (mut broker, name) = (with_topic(&it, &it.url), &it.name);
     let sql = |sql: &str| it.server.sql(sql).unwrap();

@@ -1,4 +1,4 @@
-//! A server that throttles, lacks a request, loses one, or reports a failure after a success.
+//! An S3 server that throttles, lacks an API, drops a request, or reports a success as a failure.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ fn a_broker_starts_while_three_requests_in_ten_are_throttled() {
 
 #[test]
 #[ignore = "stage stores: needs MinIO, and waits for retries"]
-fn startup_outlasts_an_outage_while_it_attaches_and_while_it_claims() {
+fn startup_retries_attach_and_claim_during_an_outage() {
     let mut outages = [("GET", "/format.json", 10), ("PUT", "/log/", 10)];
     let it = Proxied::start(move |request| {
         for (method, part, left) in &mut outages {
@@ -129,7 +129,7 @@ fn a_commit_without_a_response_is_resent_before_clients_get_errors() {
 
 #[test]
 #[ignore = "stage stores: needs MinIO, and waits for a slow response"]
-fn a_commit_gets_the_whole_time_of_its_last_attempt() {
+fn last_commit_attempt_gets_its_full_timeout() {
     let mut attempts = 0;
     let it = Proxied::start(move |request| {
         if request.is("PUT", "/log/") && request.body.contains("a-needle") {
@@ -137,7 +137,7 @@ fn a_commit_gets_the_whole_time_of_its_last_attempt() {
             if attempts % 3 != 0 {
                 return Action::Ignore;
             }
-            blackbox::flights::wall::pause(std::time::Duration::from_secs(15));
+            blackbox::flights::deadline::pause(std::time::Duration::from_secs(15));
         }
         Action::Forward
     });
@@ -167,7 +167,7 @@ fn a_put_that_is_stored_but_reported_as_failed_is_no_outage() {
 
 #[test]
 #[ignore = "stage stores: needs MinIO"]
-fn a_large_commit_is_found_although_no_upload_gets_a_clear_response() {
+fn large_commit_with_an_ambiguous_response_is_uploaded_once() {
     let (counted, uploads) = counter();
     let it = Proxied::start(move |request| {
         if request.is("PUT", "/log/") && request.body.len() > 300_000 {

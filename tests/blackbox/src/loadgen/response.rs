@@ -1,4 +1,4 @@
-//! Answers parsed in place: only what a run judges by, nothing allocated.
+//! Parses responses in place, without allocating, and reads only the fields that a run checks.
 //!
 //! Versions are those the generator sends: Produce 11 and Fetch 12, both flexible.
 
@@ -7,7 +7,7 @@ use kafka_protocol::error::ResponseError;
 
 use crate::raw::batch::{CRC_AT, CRC_FROM, HEADER_LEN};
 
-/// A cursor over a frame that is wholly here.
+/// A cursor over a complete frame.
 #[derive(Debug)]
 struct Cursor<'a>(&'a [u8]);
 
@@ -73,7 +73,7 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
-    /// The end of a frame: nothing may be left.
+    /// Skips the final tagged fields, and fails if any bytes remain.
     fn finish(mut self) -> Result<()> {
         self.skip_tags()?;
         if !self.0.is_empty() {
@@ -88,12 +88,12 @@ pub(super) fn correlation_id(frame: &[u8]) -> Result<i32> {
     Cursor(frame).i32()
 }
 
-/// Checks the answer to a Produce request: every one of its `batches` must be a success.
+/// Checks that a Produce response acknowledges all `batches` without error.
 pub(super) fn check_produce(frame: &[u8], batches: usize) -> Result<()> {
     let mut at = Cursor(frame);
     at.i32()?;
     at.skip_tags()?;
-    let mut answered = 0;
+    let mut acked = 0;
     for _ in 0..at.compact_len()? {
         at.compact_bytes()?;
         for _ in 0..at.compact_len()? {
@@ -106,20 +106,20 @@ pub(super) fn check_produce(frame: &[u8], batches: usize) -> Result<()> {
             }
             let message = at.compact_bytes()?;
             at.skip_tags()?;
-            refuse(code, partition, message)?;
-            answered += 1;
+            check_error(code, partition, message)?;
+            acked += 1;
         }
         at.skip_tags()?;
     }
     at.i32()?;
     at.finish()?;
-    if answered != batches {
-        bail!("a Produce of {batches} batches was answered for {answered}");
+    if acked != batches {
+        bail!("a Produce of {batches} batches was answered for {acked}");
     }
     Ok(())
 }
 
-/// Calls `each` with every partition of a Fetch answer and its record bytes.
+/// Calls `each` with every partition of a Fetch response and its record bytes.
 pub(super) fn each_fetched<'a>(
     frame: &'a [u8],
     mut each: impl FnMut(i32, &'a [u8]) -> Result<()>,
@@ -128,13 +128,13 @@ pub(super) fn each_fetched<'a>(
     at.i32()?;
     at.skip_tags()?;
     at.i32()?;
-    refuse(at.i16()?, -1, b"")?;
+    check_error(at.i16()?, -1, b"")?;
     at.i32()?;
     for _ in 0..at.compact_len()? {
         at.compact_bytes()?;
         for _ in 0..at.compact_len()? {
             let partition = at.i32()?;
-            refuse(at.i16()?, partition, b"")?;
+            check_error(at.i16()?, partition, b"")?;
             let (_high_watermark, _last_stable, _log_start) = (at.i64()?, at.i64()?, at.i64()?);
             for _ in 0..at.compact_len()? {
                 at.take(16)?;
@@ -150,7 +150,7 @@ pub(super) fn each_fetched<'a>(
     at.finish()
 }
 
-fn refuse(code: i16, partition: i32, message: &[u8]) -> Result<()> {
+fn check_error(code: i16, partition: i32, message: &[u8]) -> Result<()> {
     let Some(error) = ResponseError::try_from_code(code) else {
         return Ok(());
     };
@@ -158,12 +158,12 @@ fn refuse(code: i16, partition: i32, message: &[u8]) -> Result<()> {
     bail!("partition {partition} answered {code} ({error:?}) {message}")
 }
 
-/// What a run of fetched batches held.
+/// Totals of the batches fetched from one partition.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Walked {
     /// Bytes of whole batches.
     pub(super) bytes: u64,
-    /// Offsets from the one asked for to the end of the last whole batch.
+    /// Number of offsets from the fetch offset to the end of the last whole batch.
     pub(super) records: u64,
     /// Whole batches.
     pub(super) batches: u64,
@@ -171,8 +171,8 @@ pub(super) struct Walked {
     pub(super) next_offset: i64,
 }
 
-/// Walks the batches of one partition from `wanted`, the offset that was asked for. They must be
-/// contiguous and the first must contain `wanted`; a last one that is cut off is left out.
+/// Walks the batches of one partition from the fetch offset `wanted`. They must be contiguous, and
+/// the first must contain `wanted`. A truncated last batch is ignored.
 pub(super) fn walk(records: &[u8], wanted: i64, verify: bool) -> Result<Walked> {
     let mut walked = Walked {
         next_offset: wanted,
@@ -186,7 +186,7 @@ pub(super) fn walk(records: &[u8], wanted: i64, verify: bool) -> Result<Walked> 
         if len < HEADER_LEN {
             bail!("a batch of {len} bytes at offset {base}");
         }
-        let Some((batch, behind)) = rest.split_at_checked(len) else {
+        let Some((batch, remaining)) = rest.split_at_checked(len) else {
             break;
         };
         header.take(CRC_AT - 12)?;
@@ -208,7 +208,7 @@ pub(super) fn walk(records: &[u8], wanted: i64, verify: bool) -> Result<Walked> 
         walked.bytes += len as u64;
         walked.batches += 1;
         walked.next_offset = last + 1;
-        rest = behind;
+        rest = remaining;
     }
     walked.records = (walked.next_offset - wanted).unsigned_abs();
     Ok(walked)
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_produce_answer_is_a_success_only_if_every_batch_is() {
+    fn produce_response_succeeds_only_if_every_batch_does() {
         assert_eq!(correlation_id(&produced(&[0])).unwrap(), 42);
         check_produce(&produced(&[0, 0]), 2).unwrap();
         let why = check_produce(&produced(&[0, 45]), 2)
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_answer_gives_the_records_of_each_partition() {
+    fn fetch_response_yields_the_records_of_each_partition() {
         let records = batch(0, 2);
         let mut seen = Vec::new();
         each_fetched(&fetched(0, records.clone()), |partition, bytes| {
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_demands_contiguous_batches_and_ignores_a_torn_end() {
+    fn walk_requires_contiguous_batches_and_ignores_a_truncated_one() {
         let mut log = batch(10, 5);
         log.extend(batch(15, 2));
         let whole = log.len() as u64;
@@ -330,9 +330,9 @@ mod tests {
         let mut gap = batch(10, 5);
         gap.extend(batch(16, 1));
         assert!(walk(&gap, 10, true).is_err());
-        let mut damaged = batch(10, 5);
-        damaged[70] ^= 1;
-        assert!(walk(&damaged, 10, false).is_ok());
-        assert!(walk(&damaged, 10, true).is_err());
+        let mut corrupt = batch(10, 5);
+        corrupt[70] ^= 1;
+        assert!(walk(&corrupt, 10, false).is_ok());
+        assert!(walk(&corrupt, 10, true).is_err());
     }
 }

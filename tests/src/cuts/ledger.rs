@@ -37,7 +37,7 @@ pub(super) struct Log {
     /// Indexed by batch number.
     sent: Vec<Sent>,
     /// Batch numbers by base offset, for batches that were acknowledged or fetched.
-    promised: BTreeMap<i64, usize>,
+    confirmed: BTreeMap<i64, usize>,
     end: i64,
 }
 
@@ -52,7 +52,7 @@ impl Log {
     }
 
     pub(super) fn acknowledged(&mut self, number: usize, base: i64) -> Result<()> {
-        let before = self.promised.insert(base, number);
+        let before = self.confirmed.insert(base, number);
         ensure!(
             before.is_none_or(|before| before == number),
             "batches {number} and {before:?} were both acknowledged at {base}"
@@ -61,7 +61,7 @@ impl Log {
     }
 
     /// Records that a consumer fetched `stored`.
-    pub(super) fn shown(&mut self, stored: &Stored) -> Result<()> {
+    pub(super) fn fetched(&mut self, stored: &Stored) -> Result<()> {
         let number = number_of(stored)?;
         let sent = self.sent.get(number).copied();
         let found = Sent {
@@ -84,7 +84,7 @@ impl Log {
         for stored in found {
             ensure!(stored.base == next, "a hole from {next} to {}", stored.base);
             next = stored.last + 1;
-            self.shown(stored)?;
+            self.fetched(stored)?;
             let number = number_of(stored)?;
             ensure!(numbers.insert(number), "batch {number} is there twice");
         }
@@ -95,7 +95,10 @@ impl Log {
             self.end
         );
         let bases: BTreeSet<i64> = found.iter().map(|stored| stored.base).collect();
-        let lost = self.promised.iter().find(|(base, _)| !bases.contains(base));
+        let lost = self
+            .confirmed
+            .iter()
+            .find(|(base, _)| !bases.contains(base));
         ensure!(lost.is_none(), "acknowledged or shown, and lost: {lost:?}");
         Ok(())
     }
@@ -109,7 +112,7 @@ struct Transaction {
     /// Its batch was acknowledged.
     wrote: bool,
     /// EndTxn was sent.
-    asked: bool,
+    end_requested: bool,
     /// The outcome (`true` for commit), once acknowledged or seen in the log.
     ended: Option<bool>,
 }
@@ -124,7 +127,7 @@ impl Transactions {
         self.0.push(Transaction {
             commit,
             wrote: false,
-            asked: false,
+            end_requested: false,
             ended: None,
         });
         self.0.len() - 1
@@ -134,8 +137,8 @@ impl Transactions {
         self.0[number].wrote = true;
     }
 
-    pub(super) fn asked(&mut self, number: usize) {
-        self.0[number].asked = true;
+    pub(super) fn end_requested(&mut self, number: usize) {
+        self.0[number].end_requested = true;
     }
 
     pub(super) fn ended(&mut self, number: usize) {
@@ -167,7 +170,7 @@ impl Transactions {
                 "transaction {number} is lost: {txn:?}"
             );
             ensure!(
-                found != Some(true) || (txn.commit && txn.asked),
+                found != Some(true) || (txn.commit && txn.end_requested),
                 "transaction {number} is committed: {txn:?}"
             );
             ensure!(
@@ -184,18 +187,18 @@ impl Transactions {
 
 /// Everything that the broker acknowledged or served on one disk.
 #[derive(Debug, Default)]
-pub(super) struct Book {
+pub(super) struct Ledger {
     pub(super) logs: [Log; super::SIZES.len()],
     pub(super) transactions: Transactions,
     pub(super) compacted: Compacted,
     /// The group's offset: the last one acknowledged, and the highest one sent.
     pub(super) committed: (i64, i64),
     /// Topics whose creation was acknowledged.
-    pub(super) made: BTreeMap<String, Uuid>,
+    pub(super) created: BTreeMap<String, Uuid>,
     /// Names of topics whose deletion was acknowledged.
-    pub(super) gone: BTreeSet<String>,
+    pub(super) deleted: BTreeSet<String>,
     /// Producer ids that were handed out.
     pub(super) producer_ids: BTreeSet<i64>,
     /// The first violation that a client saw during the workload.
-    pub(super) problem: Option<String>,
+    pub(super) violation: Option<String>,
 }

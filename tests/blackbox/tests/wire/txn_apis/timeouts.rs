@@ -1,44 +1,44 @@
 //! Transaction timeouts and transactional ID expiration.
 
 use super::{
-    add, add_group, await_state, begin, connect, describe, end, init, init_by, init_request,
+    add, add_group, await_state, connect, describe, end, init, init_request, init_with, new_session,
 };
 use crate::kit::{Target, differs, txn_version};
 
 #[tokio::test]
-async fn t31_a_transaction_that_is_open_for_too_long_is_aborted() {
-    let reaps = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
-    let target = Target::start(&[(reaps, "100")]);
+async fn timed_out_transaction_is_aborted() {
+    let reaper_interval = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
+    let target = Target::start(&[(reaper_interval, "100")]);
     target.with_topic("t31", 1).await;
     let mut client = connect(&target, "t31").await;
     let request = init_request("t31", (-1, -1)).with_transaction_timeout_ms(300);
-    let (code, pid, epoch) = init_by(&mut client, &request, 4).await;
+    let (code, pid, epoch) = init_with(&mut client, &request, 4).await;
     assert_eq!((code, epoch), (0, 0));
-    let of = [("t31", &[0][..])];
-    assert_eq!(add(&mut client, "t31", (pid, 0), &of, 3).await, [0]);
+    let to_add = [("t31", &[0][..])];
+    assert_eq!(add(&mut client, "t31", (pid, 0), &to_add, 3).await, [0]);
     let aborted = await_state(&mut client, "t31", "CompleteAbort").await;
     assert_eq!((aborted.producer_id.0, aborted.producer_epoch), (pid, 1));
     let late = differs("commit-after-timeout", 48, 90);
     for (version, code) in (0..).zip([47, 47, 90, 90, 90, late]) {
-        let answer = end(&mut client, "t31", (pid, 0), true, version).await;
-        assert_eq!(answer, (code, -1, -1), "EndTxn v{version}");
+        let response = end(&mut client, "t31", (pid, 0), true, version).await;
+        assert_eq!(response, (code, -1, -1), "EndTxn v{version}");
     }
     for version in 0..=4 {
         let code = if version < 2 { 47 } else { 90 };
-        let answer = end(&mut client, "t31", (pid, 0), false, version).await;
-        assert_eq!(answer, (code, -1, -1), "EndTxn v{version}");
+        let response = end(&mut client, "t31", (pid, 0), false, version).await;
+        assert_eq!(response, (code, -1, -1), "EndTxn v{version}");
     }
     let repeat = end(&mut client, "t31", (pid, 0), false, 5).await;
-    let told = (0, pid, 1);
-    let refused = (90, -1, -1);
+    let accepted = (0, pid, 1);
+    let rejected = (90, -1, -1);
     if txn_version() == 1 {
-        assert_eq!(repeat, differs("epochs-of-others", told, refused));
+        assert_eq!(repeat, differs("epochs-of-others", accepted, rejected));
     } else {
-        assert_eq!(repeat, told);
+        assert_eq!(repeat, accepted);
     }
     for version in 0..=3 {
         let code = if version < 2 { 47 } else { 90 };
-        let codes = add(&mut client, "t31", (pid, 0), &of, version).await;
+        let codes = add(&mut client, "t31", (pid, 0), &to_add, version).await;
         assert_eq!(codes, [code], "AddPartitionsToTxn v{version}");
     }
     assert_eq!(add_group(&mut client, "t31", (pid, 0), "g", 4).await, 90);
@@ -51,27 +51,30 @@ async fn t31_a_transaction_that_is_open_for_too_long_is_aborted() {
         return;
     }
     assert_eq!(resumed, (0, pid, 1));
-    assert_eq!(add(&mut client, "t31", (pid, 1), &of, 3).await, [0]);
+    assert_eq!(add(&mut client, "t31", (pid, 1), &to_add, 3).await, [0]);
 }
 
 #[tokio::test]
-async fn t52_an_id_that_nobody_uses_is_forgotten() {
-    let sweeps = "transaction.remove.expired.transaction.cleanup.interval.ms";
-    let settings = [("transactional.id.expiration.ms", "500"), (sweeps, "100")];
+async fn idle_transactional_id_expires() {
+    let expiry_interval = "transaction.remove.expired.transaction.cleanup.interval.ms";
+    let settings = [
+        ("transactional.id.expiration.ms", "500"),
+        (expiry_interval, "100"),
+    ];
     let target = Target::start(&settings);
     target.with_topic("t52", 1).await;
     let mut client = connect(&target, "t52").await;
-    let session = begin(&mut client, "t52").await;
-    let mut pace = tokio::time::interval(std::time::Duration::from_millis(100));
+    let session = new_session(&mut client, "t52").await;
+    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(100));
     for _ in 0..600 {
-        pace.tick().await;
+        ticker.tick().await;
         if describe(&mut client, "t52").await.error_code == 105 {
             break;
         }
     }
     assert_eq!(describe(&mut client, "t52").await.error_code, 105);
-    let of = [("t52", &[0][..])];
-    assert_eq!(add(&mut client, "t52", session, &of, 3).await, [49]);
+    let to_add = [("t52", &[0][..])];
+    assert_eq!(add(&mut client, "t52", session, &to_add, 3).await, [49]);
     assert_eq!(end(&mut client, "t52", session, true, 3).await.0, 49);
     let (code, pid, epoch) = init(&mut client, "t52", session, 4).await;
     assert_eq!((code, epoch), (0, 0));

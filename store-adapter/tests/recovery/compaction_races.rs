@@ -12,57 +12,57 @@ use store_adapter::volume::VolumePath;
 use store_adapter::volume::memory::{MemoryVolume, Step, StepHook, StepOp, StepOutcome};
 use tokio::sync::{Notify, Semaphore};
 
-use crate::sift::{BATCHES, both, every, fill, is_empty};
+use crate::compaction::{BATCHES, both, fill, is_empty, keep_every};
 use crate::support::{EPOCH, files, log, open, read_all, store_on, submit_sized};
 
 /// Once armed, blocks reads of selected journal files.
 #[derive(Debug)]
 struct HoldReads {
     /// File name suffixes, each with a semaphore that releases its reads when closed.
-    of: Vec<(&'static str, Arc<Semaphore>)>,
+    gates: Vec<(&'static str, Arc<Semaphore>)>,
     armed: AtomicBool,
-    waits: Notify,
+    blocked: Notify,
 }
 
 impl HoldReads {
-    fn new(of: &[&'static str]) -> Arc<Self> {
-        let of = of.iter().map(|of| (*of, Arc::new(Semaphore::new(0))));
+    fn new(suffixes: &[&'static str]) -> Arc<Self> {
+        let of = suffixes.iter().map(|of| (*of, Arc::new(Semaphore::new(0))));
         Arc::new(Self {
-            of: of.collect(),
+            gates: of.collect(),
             armed: AtomicBool::new(false),
-            waits: Notify::new(),
+            blocked: Notify::new(),
         })
     }
 
     /// Releases the reads for the suffix at index `number`.
     fn release(&self, number: usize) {
-        self.of[number].1.close();
+        self.gates[number].1.close();
     }
 }
 
 impl StepHook for HoldReads {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let path = step.path.as_str();
-        let held = self.of.iter().find(|(of, _)| path.ends_with(of));
+        let held = self.gates.iter().find(|(of, _)| path.ends_with(of));
         let armed = step.op == StepOp::ReadAt && self.armed.load(Ordering::SeqCst);
-        let Some((_, go_on)) = held.filter(|(_, go_on)| armed && !go_on.is_closed()) else {
+        let Some((_, gate)) = held.filter(|(_, gate)| armed && !gate.is_closed()) else {
             return Box::pin(std::future::ready(StepOutcome::Proceed));
         };
-        self.waits.notify_one();
-        let go_on = Arc::clone(go_on);
+        self.blocked.notify_one();
+        let gate = Arc::clone(gate);
         Box::pin(async move {
-            drop(go_on.acquire().await);
+            drop(gate.acquire().await);
             StepOutcome::Proceed
         })
     }
 }
 
 /// Returns the hook, a filled store whose reads it blocks, and the store's batches.
-async fn held(
+async fn store_with_held_reads(
     volume: &MemoryVolume,
-    of: &[&'static str],
+    suffixes: &[&'static str],
 ) -> (Arc<HoldReads>, Arc<JournalStore>, [Vec<StoredBatch>; 2]) {
-    let hook = HoldReads::new(of);
+    let hook = HoldReads::new(suffixes);
     let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
     let store = Arc::new(store_on(&mount, &Arc::new(MemoryIndex::new())));
     fill(&store).await;
@@ -71,7 +71,7 @@ async fn held(
     (hook, store, sent)
 }
 
-fn sifting(
+fn spawn_compaction(
     store: &Arc<JournalStore>,
     rewrite: Rewrite,
 ) -> tokio::task::JoinHandle<Result<Rewritten, StoreError>> {
@@ -80,32 +80,32 @@ fn sifting(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shard_that_ends_does_not_wait_for_its_sieves() {
+async fn closing_a_fenced_shard_does_not_wait_for_compaction() {
     let volume = MemoryVolume::new();
-    let (hook, store, _) = held(&volume, &[".log"]).await;
-    let sifted = sifting(&store, every(4, EPOCH, true));
-    hook.waits.notified().await;
-    let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-    open(&taker, 2).await.unwrap();
+    let (hook, store, _) = store_with_held_reads(&volume, &[".log"]).await;
+    let compaction = spawn_compaction(&store, keep_every(4, EPOCH, true));
+    hook.blocked.notified().await;
+    let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    open(&new_owner, 2).await.unwrap();
     // This append makes the old owner discover the takeover.
     assert!(submit_sized(&store, 1, BATCHES, 2, 300).await.is_err());
     // The blocked reads never return.
     let closed = tokio::time::timeout(Duration::from_mins(2), store.close());
     closed.await.expect("it waits for the sieves").unwrap();
-    assert!(sifted.await.unwrap().is_err());
+    assert!(compaction.await.unwrap().is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_log_that_is_lost_does_not_stop_the_others() {
+async fn fencing_one_log_does_not_stop_compaction_of_others() {
     let volume = MemoryVolume::new();
-    let (hook, store, sent) = held(&volume, &[".log"]).await;
-    let lost = sifting(&store, every(4, EPOCH, false));
+    let (hook, store, sent) = store_with_held_reads(&volume, &[".log"]).await;
+    let lost = spawn_compaction(&store, keep_every(4, EPOCH, false));
     let other = Rewrite {
         log: log(1),
-        ..every(4, EPOCH, false)
+        ..keep_every(4, EPOCH, false)
     };
-    let other = sifting(&store, other);
-    hook.waits.notified().await;
+    let other = spawn_compaction(&store, other);
+    hook.blocked.notified().await;
     store.acquire(log(0), LeaderEpoch(2)).await.unwrap();
     hook.release(0);
     assert_eq!(lost.await.unwrap(), Err(StoreError::Fenced));
@@ -119,11 +119,11 @@ async fn one_log_that_is_lost_does_not_stop_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_nobody_needs_any_more_stops_nobody() {
+async fn deleting_an_obsolete_file_does_not_stop_compaction() {
     let volume = MemoryVolume::new();
-    let (hook, store, _) = held(&volume, &["-1.log"]).await;
-    let sifted = sifting(&store, every(4, EPOCH, true));
-    hook.waits.notified().await;
+    let (hook, store, _) = store_with_held_reads(&volume, &["-1.log"]).await;
+    let compaction = spawn_compaction(&store, keep_every(4, EPOCH, true));
+    hook.blocked.notified().await;
     let start = 30;
     for partition in 0..2 {
         let trim = Op::Trim {
@@ -141,29 +141,29 @@ async fn a_file_that_nobody_needs_any_more_stops_nobody() {
         tokio::task::yield_now().await;
     }
     hook.release(0);
-    let done = sifted.await.unwrap().unwrap();
+    let done = compaction.await.unwrap().unwrap();
     assert_eq!(done.upto, BATCHES - 1);
     let left = read_all(&store, 0).await.unwrap();
-    let full = left.iter().filter(|batch| !is_empty(batch));
-    let full: Vec<i64> = full.map(|batch| batch.base_offset).collect();
-    assert_eq!(full, [32, 36, 40, 43]);
+    let non_empty = left.iter().filter(|batch| !is_empty(batch));
+    let non_empty: Vec<i64> = non_empty.map(|batch| batch.base_offset).collect();
+    assert_eq!(non_empty, [32, 36, 40, 43]);
     store.close().await.unwrap();
 }
 
 /// Compaction can cover every file of a shard, so reclaiming trimmed space must not wait for it.
 #[tokio::test(flavor = "multi_thread")]
-async fn space_is_given_back_between_two_files_that_are_sifted() {
+async fn space_is_reclaimed_during_a_long_compaction() {
     let volume = MemoryVolume::new();
-    let (hook, store, sent) = held(&volume, &["-1.log", "-3.log"]).await;
-    let sifted = sifting(
+    let (hook, store, sent) = store_with_held_reads(&volume, &["-1.log", "-3.log"]).await;
+    let compaction = spawn_compaction(
         &store,
         Rewrite {
             log: log(1),
-            ..every(4, EPOCH, true)
+            ..keep_every(4, EPOCH, true)
         },
     );
     // The first file is compacted, and still holds all its batches of the large log.
-    hook.waits.notified().await;
+    hook.blocked.notified().await;
     let bytes = |found: Vec<(VolumePath, Vec<u8>)>| {
         let first = |(path, _): &&(VolumePath, _)| path.as_str().ends_with("-0.log");
         found.iter().find(first).map_or(0, |(_, bytes)| bytes.len())
@@ -178,16 +178,16 @@ async fn space_is_given_back_between_two_files_that_are_sifted() {
     };
     store.submit(vec![trim]).await.unwrap();
     hook.release(0);
-    let given = async {
+    let reclaimed = async {
         while bytes(files(&volume).await) > 50_000 {
             tokio::task::yield_now().await;
         }
     };
-    let given = tokio::time::timeout(Duration::from_mins(2), given).await;
-    given.expect("it waits for all that is sifted");
-    assert!(!sifted.is_finished());
+    let reclaimed = tokio::time::timeout(Duration::from_mins(2), reclaimed).await;
+    reclaimed.expect("it waits for all that is sifted");
+    assert!(!compaction.is_finished());
     hook.release(1);
-    let done = sifted.await.unwrap().unwrap();
+    let done = compaction.await.unwrap().unwrap();
     assert_eq!(done.upto, BATCHES - 1);
     let left = both(&store).await;
     assert_eq!(left[0], sent[0][usize::try_from(start).unwrap()..]);

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use crate::wallclock::now;
 pub use crate::wallclock::pause;
 
-/// How long a watcher leaves between two looks at a process or a socket.
-pub const LOOK_EVERY: Duration = Duration::from_millis(2);
+/// Interval between two checks of a process or a socket.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A point in time after which waiting is an error.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +29,7 @@ impl Deadline {
         now() - self.started
     }
 
-    /// An error that says what was awaited, once the time is over.
+    /// Fails once the deadline has passed, naming the awaited event.
     pub fn check(&self, awaited: &str) -> anyhow::Result<()> {
         let limit = self.limit;
         anyhow::ensure!(

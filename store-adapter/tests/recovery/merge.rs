@@ -13,26 +13,26 @@ use store_adapter::store::{
 };
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 
-use crate::rewrite::{HoldFirst, StopAt};
-use crate::sift::{both, is_empty};
+use crate::compaction::{both, is_empty};
+use crate::rewrite::{HoldFirstRename, StopAt};
 use crate::support::{
-    EPOCH, add, config, files, log, open, read_all, store_on, submit_sized, tell, until,
+    EPOCH, add_log, config, files, log, open, read_all, report, store_on, submit_sized, until,
 };
 
 /// Closed files before merging.
 const FILES: i64 = 12;
 /// Minimum number of files in a merge.
-const JOIN: usize = 3;
-/// Files that merging removes before fewer than `JOIN` adjacent ones remain.
-const GONE: u64 = 10;
+const MERGE_FILES: usize = 3;
+/// Files that merging removes before fewer than `MERGE_FILES` adjacent ones remain.
+const MERGED_AWAY: u64 = 10;
 /// The iteration in which the last log is created, in the middle of a merged range.
-const BORN: i64 = 5;
+const LAST_LOG_CREATED_AT: i64 = 5;
 
 /// Keeps every batch, or none.
 #[derive(Debug)]
-struct All(bool);
+struct AllOrNothing(bool);
 
-impl CompactionFilter for All {
+impl CompactionFilter for AllOrNothing {
     fn sift(&self, _batch: &StoredBatch) -> Retained {
         if self.0 {
             Retained::Whole
@@ -42,7 +42,7 @@ impl CompactionFilter for All {
     }
 }
 
-fn joining(
+fn merging_store(
     volume: &MemoryVolume,
     join_files: usize,
     segment_bytes: u64,
@@ -59,13 +59,13 @@ fn joining(
     (Arc::new(store), counters)
 }
 
-fn rewrite(upto: i64, left: bool) -> Rewrite {
+fn rewrite(upto: i64, keep: bool) -> Rewrite {
     Rewrite {
         log: log(0),
         epoch: EPOCH,
         upto,
         seal: true,
-        sieve: Arc::new(All(left)),
+        sieve: Arc::new(AllOrNothing(keep)),
         bytes_per_second: None,
     }
 }
@@ -84,7 +84,7 @@ async fn logs(volume: &MemoryVolume) -> Vec<String> {
     names.filter(|name| name.ends_with(".log")).collect()
 }
 
-async fn joined(counters: &JournalCounters, count: u64) {
+async fn await_merged(counters: &JournalCounters, count: u64) {
     while counters.joined_files.load(Ordering::SeqCst) < count {
         tokio::task::yield_now().await;
     }
@@ -94,35 +94,37 @@ async fn joined(counters: &JournalCounters, count: u64) {
 async fn filled() -> (MemoryVolume, [Vec<StoredBatch>; 3]) {
     let volume = MemoryVolume::new();
     // Every commit exceeds the segment size, so each gets its own file.
-    let (store, _) = joining(&volume, JOIN, 1);
+    let (store, _) = merging_store(&volume, MERGE_FILES, 1);
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
-    add(&store, 1).await;
+    add_log(&store, 0).await;
+    add_log(&store, 1).await;
     for end in 0..FILES {
-        if end == BORN {
-            add(&store, 2).await;
+        if end == LAST_LOG_CREATED_AT {
+            add_log(&store, 2).await;
         }
         submit_sized(&store, 0, end, 1, 300).await.unwrap();
         if end % 2 == 0 {
             submit_sized(&store, 1, end / 2, 2, 200).await.unwrap();
         }
-        if end >= BORN {
-            submit_sized(&store, 2, end - BORN, 3, 100).await.unwrap();
+        if end >= LAST_LOG_CREATED_AT {
+            submit_sized(&store, 2, end - LAST_LOG_CREATED_AT, 3, 100)
+                .await
+                .unwrap();
         }
     }
     let sent = all(&store).await;
     store.close().await.unwrap();
-    assert!(logs(&volume).await.len() as u64 > GONE);
+    assert!(logs(&volume).await.len() as u64 > MERGED_AWAY);
     (volume, sent)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_is_compacted_for_ever_has_a_few_files() {
+async fn compacted_log_keeps_few_files() {
     let volume = MemoryVolume::new();
-    let (store, counters) = joining(&volume, JournalConfig::default().join_files, 16 << 10);
+    let (store, counters) = merging_store(&volume, JournalConfig::default().join_files, 16 << 10);
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
-    add(&store, 1).await;
+    add_log(&store, 0).await;
+    add_log(&store, 1).await;
     for end in 0..200 {
         submit_sized(&store, 0, end, 1, 9_000).await.unwrap();
         if end % 50 == 0 {
@@ -142,31 +144,31 @@ async fn a_log_that_is_compacted_for_ever_has_a_few_files() {
     assert!(counters.freed_bytes.load(Ordering::SeqCst) > 1_500_000);
     assert!(bytes < 60_000, "{bytes} written for it");
     for instance in 2..4 {
-        let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-        assert_eq!(open(&taker, instance).await.unwrap().damaged, []);
-        let found = both(&taker).await;
-        let full: Vec<_> = found[0].iter().filter(|batch| !is_empty(batch)).collect();
-        assert_eq!(full, [sent[0].last().unwrap()]);
+        let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+        assert_eq!(open(&new_owner, instance).await.unwrap().damaged, []);
+        let found = both(&new_owner).await;
+        let non_empty: Vec<_> = found[0].iter().filter(|batch| !is_empty(batch)).collect();
+        assert_eq!(non_empty, [sent[0].last().unwrap()]);
         assert_eq!(found[1], sent[1]);
         for offset in 0..200 {
-            let next = taker.read(log(0), offset, 1, i64::MAX).await.unwrap();
+            let next = new_owner.read(log(0), offset, 1, i64::MAX).await.unwrap();
             assert!(next.first().unwrap().last_offset >= offset);
         }
         // Removed ranges need one empty batch per remaining file, not one per original file.
         assert!(found[0].len() < 10, "{}", found[0].len());
-        taker.close().await.unwrap();
+        new_owner.close().await.unwrap();
     }
 }
 
 /// Returns whether the crash happened before merging finished.
-async fn crash_at(steps: u64, behind: bool, seed: u64) -> bool {
+async fn crash_at(steps: u64, after_step: bool, seed: u64) -> bool {
     let (volume, expected) = filled().await;
-    let hook = Arc::new(StopAt::new(steps, behind));
+    let hook = Arc::new(StopAt::new(steps, after_step));
     let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
-    let (store, counters) = joining(&mount, JOIN, 256 << 10);
+    let (store, counters) = merging_store(&mount, MERGE_FILES, 256 << 10);
     open(&store, 2).await.unwrap();
     hook.arm();
-    let is_done = || counters.joined_files.load(Ordering::SeqCst) >= GONE;
+    let is_done = || counters.joined_files.load(Ordering::SeqCst) >= MERGED_AWAY;
     while !hook.has_stopped() && !is_done() {
         tokio::task::yield_now().await;
     }
@@ -176,40 +178,40 @@ async fn crash_at(steps: u64, behind: bool, seed: u64) -> bool {
         if seed > 0 {
             volume.power_cut(seed + instance);
         }
-        let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-        let info = open(&taker, instance).await.unwrap();
-        let what = format!("step {steps}, behind {behind}, seed {seed}");
+        let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+        let info = open(&new_owner, instance).await.unwrap();
+        let what = format!("step {steps}, behind {after_step}, seed {seed}");
         assert_eq!(info.damaged, [], "{what}");
-        assert_eq!(all(&taker).await, expected, "{what}");
-        taker.close().await.unwrap();
+        assert_eq!(all(&new_owner).await, expected, "{what}");
+        new_owner.close().await.unwrap();
     }
     crashed
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_crash_while_files_become_one_loses_nothing() {
+async fn crash_during_a_merge_loses_nothing() {
     let mut crashes = 0;
     for steps in 0.. {
-        let runs = (0..3).flat_map(|seed| [true, false].map(|behind| (seed, behind)));
-        let runs = runs.map(|(seed, behind)| tokio::spawn(crash_at(steps, behind, seed)));
-        let mut came = false;
+        let runs = (0..3).flat_map(|seed| [true, false].map(|after_step| (seed, after_step)));
+        let runs = runs.map(|(seed, after_step)| tokio::spawn(crash_at(steps, after_step, seed)));
+        let mut any_crashed = false;
         for run in runs.collect::<Vec<_>>() {
             let crashed = run.await.unwrap();
             crashes += u32::from(crashed);
-            came |= crashed;
+            any_crashed |= crashed;
         }
-        if !came {
+        if !any_crashed {
             break;
         }
     }
-    tell(&format!("{crashes} crashes while files were joined"));
+    report(&format!("{crashes} crashes while files were joined"));
     assert!(crashes > 40, "{crashes}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_see_nothing_of_files_that_become_one() {
+async fn merge_is_invisible_to_readers() {
     let (volume, expected) = filled().await;
-    let (store, counters) = joining(&volume, JOIN, 256 << 10);
+    let (store, counters) = merging_store(&volume, MERGE_FILES, 256 << 10);
     open(&store, 2).await.unwrap();
     let done = Arc::new(AtomicBool::new(false));
     let readers = (0..3).map(|_| {
@@ -225,13 +227,13 @@ async fn readers_see_nothing_of_files_that_become_one() {
                 let found = store.find_time(log(1), 0, 3).await.unwrap();
                 assert_eq!(found.as_ref(), expected[1].first());
                 let pieces = store.pieces(log(2), 0, u64::MAX).await.unwrap();
-                assert_eq!(pieces.last().unwrap().last, FILES - BORN - 1);
+                assert_eq!(pieces.last().unwrap().last, FILES - LAST_LOG_CREATED_AT - 1);
                 reads += 1;
             }
         })
     });
     let readers: Vec<_> = readers.collect();
-    joined(&counters, GONE).await;
+    await_merged(&counters, MERGED_AWAY).await;
     done.store(true, Ordering::SeqCst);
     for reader in readers {
         reader.await.unwrap();
@@ -241,13 +243,13 @@ async fn readers_see_nothing_of_files_that_become_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_nobody_needs_any_more_stays_while_others_come_to_it() {
+async fn obsolete_merge_target_is_kept_until_the_merge_ends() {
     let (volume, mut expected) = filled().await;
-    let hook = Arc::new(HoldFirst::default());
+    let hook = Arc::new(HoldFirstRename::default());
     let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
-    let (store, counters) = joining(&mount, JOIN, 256 << 10);
+    let (store, counters) = merging_store(&mount, MERGE_FILES, 256 << 10);
     open(&store, 2).await.unwrap();
-    hook.waits.notified().await;
+    hook.blocked.notified().await;
     // The blocked file holds only the second batch of this log.
     let trim = Op::Trim {
         log: log(0),
@@ -260,27 +262,27 @@ async fn a_file_that_nobody_needs_any_more_stays_while_others_come_to_it() {
         // Give a premature removal time to happen.
         tokio::task::yield_now().await;
     }
-    hook.go_on.notify_one();
+    hook.resume.notify_one();
     while logs(&volume).await.len() > 3 {
         tokio::task::yield_now().await;
     }
     assert_eq!(all(&store).await, expected);
     assert_eq!(counters.damaged_files(), Vec::<String>::new());
     std::mem::forget(store);
-    let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-    assert_eq!(open(&taker, 3).await.unwrap().damaged, []);
-    assert_eq!(all(&taker).await, expected);
+    let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    assert_eq!(open(&new_owner, 3).await.unwrap().damaged, []);
+    assert_eq!(all(&new_owner).await, expected);
 }
 
 /// Applies `outcome` to the `first` renames onto journal files.
 #[derive(Debug)]
-struct Unknown {
+struct FailRenames {
     outcome: StepOutcome,
     first: u64,
     renames: AtomicU64,
 }
 
-impl StepHook for Unknown {
+impl StepHook for FailRenames {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let to = step.to.as_ref();
         let over = to.is_some_and(|to| to.as_str().ends_with(".log"));
@@ -297,20 +299,20 @@ impl StepHook for Unknown {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_compacted_behind_a_rename_of_unknown_outcome_does_not_come_back() {
+async fn in_doubt_merge_restores_no_compacted_batch() {
     for outcome in [
         StepOutcome::Fail(StepFault::Io),
         StepOutcome::FailAfter(StepFault::Io),
         StepOutcome::Late(StepFault::Io),
     ] {
         let (volume, expected) = filled().await;
-        let hook = Arc::new(Unknown {
+        let hook = Arc::new(FailRenames {
             outcome,
             first: 1,
             renames: AtomicU64::new(0),
         });
         let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
-        let (store, _) = joining(&mount, JOIN, 256 << 10);
+        let (store, _) = merging_store(&mount, MERGE_FILES, 256 << 10);
         open(&store, 2).await.unwrap();
         while hook.renames.load(Ordering::SeqCst) == 0 {
             tokio::task::yield_now().await;
@@ -324,69 +326,69 @@ async fn what_is_compacted_behind_a_rename_of_unknown_outcome_does_not_come_back
             // A delayed rename fails if its ticket file is gone.
             volume.run_late(0).ok();
         }
-        let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-        assert_eq!(open(&taker, 3).await.unwrap().damaged, []);
-        let found = all(&taker).await;
-        let full: Vec<_> = found[0].iter().filter(|batch| !is_empty(batch)).collect();
-        assert_eq!(full, [expected[0].last().unwrap()], "{outcome:?}");
+        let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+        assert_eq!(open(&new_owner, 3).await.unwrap().damaged, []);
+        let found = all(&new_owner).await;
+        let non_empty: Vec<_> = found[0].iter().filter(|batch| !is_empty(batch)).collect();
+        assert_eq!(non_empty, [expected[0].last().unwrap()], "{outcome:?}");
         assert_eq!(found[1..], expected[1..]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_whose_rounds_were_not_synced_are_joined_too() {
+async fn files_are_merged_with_flush_policy_os() {
     let (volume, expected) = filled().await;
     let counters = Arc::new(JournalCounters::default());
     let config = JournalConfig {
         counters: Arc::clone(&counters),
-        join_files: JOIN,
+        join_files: MERGE_FILES,
         flush: FlushPolicy::Os,
         ..config()
     };
     let index = Arc::new(MemoryIndex::new());
     let store = JournalStore::new(Env::real(), Arc::new(volume.clone()), index, config);
     open(&store, 2).await.unwrap();
-    joined(&counters, GONE).await;
+    await_merged(&counters, MERGED_AWAY).await;
     assert_eq!(all(&store).await, expected);
     volume.power_cut(1);
-    let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-    assert_eq!(open(&taker, 3).await.unwrap().damaged, []);
-    assert_eq!(all(&taker).await, expected);
+    let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    assert_eq!(open(&new_owner, 3).await.unwrap().damaged, []);
+    assert_eq!(all(&new_owner).await, expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn compaction_is_refused_while_a_join_is_not_settled() {
+async fn compaction_is_rejected_while_a_merge_is_in_doubt() {
     let (volume, expected) = filled().await;
-    let hook = Arc::new(Unknown {
+    let hook = Arc::new(FailRenames {
         outcome: StepOutcome::FailAfter(StepFault::Io),
         first: u64::MAX,
         renames: AtomicU64::new(0),
     });
     let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
-    let (store, _) = joining(&mount, JOIN, 256 << 10);
+    let (store, _) = merging_store(&mount, MERGE_FILES, 256 << 10);
     open(&store, 2).await.unwrap();
     until("a join", async || hook.renames.load(Ordering::SeqCst) > 0).await;
-    let asked = store.rewrite(rewrite(FILES - 1, false));
-    let answer = tokio::time::timeout(std::time::Duration::from_mins(2), asked).await;
+    let compaction = store.rewrite(rewrite(FILES - 1, false));
+    let result = tokio::time::timeout(std::time::Duration::from_mins(2), compaction).await;
     assert!(
-        matches!(answer, Ok(Err(StoreError::Unavailable(_)))),
-        "{answer:?}"
+        matches!(result, Ok(Err(StoreError::Unavailable(_)))),
+        "{result:?}"
     );
     assert_eq!(all(&store).await, expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_file_is_not_copied_for_small_ones_behind_it() {
+async fn merge_of_small_files_does_not_copy_a_large_neighbor() {
     let volume = MemoryVolume::new();
-    let (store, counters) = joining(&volume, JOIN, 8 << 20);
+    let (store, counters) = merging_store(&volume, MERGE_FILES, 8 << 20);
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     for (end, bytes) in (0..).zip([2_000_000, 300, 300, 300, 300, 300]) {
         submit_sized(&store, 0, end, 1, bytes).await.unwrap();
         // Closes the file.
         store.rewrite(rewrite(end + 1, true)).await.unwrap();
     }
-    joined(&counters, 4).await;
+    await_merged(&counters, 4).await;
     let bytes = counters.rewritten_bytes.load(Ordering::SeqCst);
     assert!(bytes < 10_000, "{bytes}");
 }

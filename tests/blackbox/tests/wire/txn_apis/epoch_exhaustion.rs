@@ -1,20 +1,20 @@
 //! Producer epoch exhaustion. Reaching the last epoch takes 32766 sessions, so these tests edit the
 //! slot's file instead, and run on Fencepost only.
 
-use super::{add, await_state, begin, connect, describe, end, init};
+use super::{add, await_state, connect, describe, end, init, new_session};
 use crate::kit::{Target, skipped_on_kafka, txn_version};
 
 /// Starts a broker on which `id` is at epoch 32766. Returns it and the producer ID.
-async fn at_the_end(id: &str) -> (Target, i64) {
-    at_the_end_of(id, txn_version()).await
+async fn at_last_epoch(id: &str) -> (Target, i64) {
+    at_last_epoch_with_version(id, txn_version()).await
 }
 
-/// Like `at_the_end`, with the given `transaction.version`.
-async fn at_the_end_of(id: &str, version: u8) -> (Target, i64) {
+/// Like `at_last_epoch`, with the given `transaction.version`.
+async fn at_last_epoch_with_version(id: &str, version: u8) -> (Target, i64) {
     let target = Target::start(&[("transaction.version", &version.to_string())]);
     target.with_topic("exhausted", 1).await;
     let mut client = connect(&target, id).await;
-    let (pid, epoch) = begin(&mut client, id).await;
+    let (pid, epoch) = new_session(&mut client, id).await;
     assert_eq!(epoch, 0);
     drop(client);
     let patched = target.gateway(|gateway, data| {
@@ -47,11 +47,11 @@ async fn at_the_end_of(id: &str, version: u8) -> (Target, i64) {
 }
 
 #[tokio::test]
-async fn t10_a_session_beyond_the_last_epoch_gets_another_producer_id() {
+async fn init_at_the_last_epoch_allocates_a_new_producer_id() {
     if skipped_on_kafka() {
         return;
     }
-    let (target, pid) = at_the_end("t10").await;
+    let (target, pid) = at_last_epoch("t10").await;
     let mut client = connect(&target, "t10").await;
     let wrong = init(&mut client, "t10", (pid, 5), 4).await;
     assert_eq!(wrong, (-1, -1, -1));
@@ -65,39 +65,45 @@ async fn t10_a_session_beyond_the_last_epoch_gets_another_producer_id() {
 }
 
 #[tokio::test]
-async fn a_fence_at_the_last_epoch_takes_what_nobody_is_given() {
+async fn fence_at_the_last_epoch_uses_the_reserved_epoch() {
     if skipped_on_kafka() {
         return;
     }
     for (version, first) in [(1, 0), (2, 1)] {
-        let (target, pid) = at_the_end_of("fenced", version).await;
+        let (target, pid) = at_last_epoch_with_version("fenced", version).await;
         let mut client = connect(&target, "fenced").await;
-        let of = [("exhausted", &[0][..])];
-        assert_eq!(add(&mut client, "fenced", (pid, 32766), &of, 3).await, [0]);
+        let to_add = [("exhausted", &[0][..])];
+        assert_eq!(
+            add(&mut client, "fenced", (pid, 32766), &to_add, 3).await,
+            [0]
+        );
         // The abort uses epoch 32767, which no producer is given. With `transaction.version` 2, the
         // abort itself allocates the new producer ID.
         let (code, next, epoch) = init(&mut client, "fenced", (-1, -1), 4).await;
         assert_eq!((code, epoch), (0, first), "transaction.version {version}");
         assert!(next != pid);
-        for claim in [(pid, 32766), (pid, 32767)] {
-            let (code, ..) = end(&mut client, "fenced", claim, true, 3).await;
-            assert_eq!(code, 49, "{claim:?}");
+        for session in [(pid, 32766), (pid, 32767)] {
+            let (code, ..) = end(&mut client, "fenced", session, true, 3).await;
+            assert_eq!(code, 49, "{session:?}");
         }
         let fences = target.admin("/api/v1/fences").body;
         assert!(fences.contains("32767"), "{fences}");
-        assert_eq!(add(&mut client, "fenced", (next, epoch), &of, 3).await, [0]);
+        assert_eq!(
+            add(&mut client, "fenced", (next, epoch), &to_add, 3).await,
+            [0]
+        );
     }
 }
 
 #[tokio::test]
-async fn t28_and_t29_a_transaction_at_the_last_epoch_ends_with_another_producer_id() {
+async fn end_txn_at_the_last_epoch_allocates_a_new_producer_id() {
     if skipped_on_kafka() {
         return;
     }
-    let (target, pid) = at_the_end("t28").await;
+    let (target, pid) = at_last_epoch("t28").await;
     let mut client = connect(&target, "t28").await;
-    let of = [("exhausted", &[0][..])];
-    assert_eq!(add(&mut client, "t28", (pid, 32766), &of, 3).await, [0]);
+    let to_add = [("exhausted", &[0][..])];
+    assert_eq!(add(&mut client, "t28", (pid, 32766), &to_add, 3).await, [0]);
     let (code, next, epoch) = end(&mut client, "t28", (pid, 32766), true, 5).await;
     assert_eq!((code, epoch), (0, 0));
     assert!(next != pid);
@@ -107,7 +113,7 @@ async fn t28_and_t29_a_transaction_at_the_last_epoch_ends_with_another_producer_
     assert_eq!(again, (0, next, 0));
     let other = end(&mut client, "t28", (pid, 32766), false, 5).await;
     assert_eq!(other, (48, -1, -1));
-    assert_eq!(add(&mut client, "t28", (next, 0), &of, 3).await, [0]);
+    assert_eq!(add(&mut client, "t28", (next, 0), &to_add, 3).await, [0]);
     assert_eq!(
         end(&mut client, "t28", (next, 0), true, 5).await,
         (0, next, 1)

@@ -11,25 +11,26 @@ use kafka_protocol::messages::{
 };
 
 use super::{
-    PASSES, Session, add_group, await_state, begin, connect, describe, end, id_of, partitions_of,
+    RETRIABLE, Session, add_group, await_state, connect, describe, end, id_of, new_session,
+    partitions_of,
 };
-use crate::groups::{self, group_id, joining, member};
+use crate::groups::{self, group_id, join, join_params};
 use crate::kit::{Target, text};
 
 /// The committer's member ID, group instance ID and generation.
-type Who<'a> = (&'a str, Option<&'a str>, i32);
+type Committer<'a> = (&'a str, Option<&'a str>, i32);
 
-const NOBODY: Who<'_> = ("", None, -1);
+const NO_MEMBER: Committer<'_> = ("", None, -1);
 
-fn staging(
+fn commit_request(
     (id, session): (&str, Session),
     group: &str,
-    who: Who<'_>,
+    committer: Committer<'_>,
     topic: &str,
-    of: &[(i32, i64)],
+    offsets: &[(i32, i64)],
     v: i16,
 ) -> TxnOffsetCommitRequest {
-    let partitions = of.iter().map(|(partition, offset)| {
+    let partitions = offsets.iter().map(|(partition, offset)| {
         TxnOffsetCommitRequestPartition::default()
             .with_partition_index(*partition)
             .with_committed_offset(*offset)
@@ -48,23 +49,23 @@ fn staging(
         return request;
     }
     request
-        .with_member_id(text(who.0))
-        .with_group_instance_id(who.1.map(text))
-        .with_generation_id(who.2)
+        .with_member_id(text(committer.0))
+        .with_group_instance_id(committer.1.map(text))
+        .with_generation_id(committer.2)
 }
 
 /// Sends TxnOffsetCommit with retries, and returns the error codes in partition order.
 async fn send(client: &mut RawClient, request: &TxnOffsetCommitRequest, v: i16) -> Vec<i16> {
-    let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
+    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(50));
     for _ in 0..600 {
-        pace.tick().await;
-        let answer = client.call(request, v).await.unwrap();
-        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        ticker.tick().await;
+        let response = client.call(request, v).await.unwrap();
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let mut partitions: Vec<_> = partitions.collect();
         // Kafka lists failed partitions first.
         partitions.sort_by_key(|partition| partition.partition_index);
         let codes: Vec<i16> = partitions.iter().map(|p| p.error_code).collect();
-        if !codes.iter().any(|code| PASSES.contains(code)) {
+        if !codes.iter().any(|code| RETRIABLE.contains(code)) {
             return codes;
         }
     }
@@ -82,55 +83,62 @@ async fn fetch(client: &mut RawClient, group: &str, topic: &str) -> [(i64, i16);
             .with_group_id(group_id(group))
             .with_topics(Some(vec![topic]))
             .with_require_stable(require_stable);
-        let mut answer = client.call(&request, 7).await.unwrap();
+        let mut response = client.call(&request, 7).await.unwrap();
         // After a restart, the group may still be loading.
-        let mut pace = tokio::time::interval(std::time::Duration::from_millis(100));
+        let mut ticker = tokio::time::interval(std::time::Duration::from_millis(100));
         for _ in 0..600 {
-            if answer.error_code != 14 {
+            if response.error_code != 14 {
                 break;
             }
-            pace.tick().await;
-            answer = client.call(&request, 7).await.unwrap();
+            ticker.tick().await;
+            response = client.call(&request, 7).await.unwrap();
         }
-        assert_eq!(answer.error_code, 0);
-        let partition = &answer.topics[0].partitions[0];
+        assert_eq!(response.error_code, 0);
+        let partition = &response.topics[0].partitions[0];
         *slot = (partition.committed_offset, partition.error_code);
     }
     found
 }
 
 /// Waits for the group and transaction coordinators, then starts a new session.
-async fn both(target: &Target, id: &str, group: &str) -> (RawClient, Session) {
+async fn connect_and_init(target: &Target, id: &str, group: &str) -> (RawClient, Session) {
     groups::connect(target, group).await;
     let mut client = connect(target, id).await;
-    let session = begin(&mut client, id).await;
+    let session = new_session(&mut client, id).await;
     (client, session)
 }
 
 #[tokio::test]
-async fn t53_staged_offsets_are_invisible() {
+async fn staged_offsets_are_invisible() {
     let target = Target::shared();
     target.with_topic("t53", 2).await;
-    let (mut client, session) = both(&target, "t53", "g53").await;
+    let (mut client, session) = connect_and_init(&target, "t53", "g53").await;
     let first = group::commit(&mut client, "g53", ("", -1), "t53", &[(0, 5)]);
     first.await.unwrap();
     assert_eq!(add_group(&mut client, "t53", session, "g53", 0).await, 0);
-    let request = staging(("t53", session), "g53", NOBODY, "t53", &[(0, 8), (7, 1)], 3);
+    let request = commit_request(
+        ("t53", session),
+        "g53",
+        NO_MEMBER,
+        "t53",
+        &[(0, 8), (7, 1)],
+        3,
+    );
     assert_eq!(send(&mut client, &request, 3).await, [0, 3]);
     assert_eq!(fetch(&mut client, "g53", "t53").await, [(5, 0), (-1, 88)]);
     // A later offset in the same transaction replaces the staged one.
-    let request = staging(("t53", session), "g53", NOBODY, "t53", &[(0, 9)], 0);
+    let request = commit_request(("t53", session), "g53", NO_MEMBER, "t53", &[(0, 9)], 0);
     assert_eq!(send(&mut client, &request, 0).await, [0]);
     assert_eq!(fetch(&mut client, "g53", "t53").await, [(5, 0), (-1, 88)]);
 }
 
 #[tokio::test]
-async fn t53_to_t55_they_are_seen_when_the_transaction_commits() {
+async fn staged_offsets_become_visible_only_on_commit() {
     let target = Target::shared();
     target.with_topic("t54", 1).await;
-    let (mut client, mut session) = both(&target, "t54", "g54").await;
+    let (mut client, mut session) = connect_and_init(&target, "t54", "g54").await;
     for (staged, commit, seen) in [(8, false, -1), (8, true, 8), (20, false, 8), (21, true, 21)] {
-        let request = staging(("t54", session), "g54", NOBODY, "t54", &[(0, staged)], 5);
+        let request = commit_request(("t54", session), "g54", NO_MEMBER, "t54", &[(0, staged)], 5);
         assert_eq!(send(&mut client, &request, 5).await, [0]);
         assert_eq!(fetch(&mut client, "g54", "t54").await[1], (-1, 88));
         let (code, pid, epoch) = end(&mut client, "t54", session, commit, 5).await;
@@ -145,7 +153,7 @@ async fn t53_to_t55_they_are_seen_when_the_transaction_commits() {
         assert_eq!(fetch(&mut client, "g54", "t54").await, [(seen, 0); 2]);
     }
     // A later plain commit wins over a staged offset, even if the transaction commits afterwards.
-    let request = staging(("t54", session), "g54", NOBODY, "t54", &[(0, 30)], 5);
+    let request = commit_request(("t54", session), "g54", NO_MEMBER, "t54", &[(0, 30)], 5);
     assert_eq!(send(&mut client, &request, 5).await, [0]);
     let later = group::commit(&mut client, "g54", ("", -1), "t54", &[(0, 9)]);
     later.await.unwrap();
@@ -155,11 +163,11 @@ async fn t53_to_t55_they_are_seen_when_the_transaction_commits() {
 }
 
 #[tokio::test]
-async fn they_outlive_a_kill() {
+async fn staged_offsets_survive_a_kill() {
     let target = Target::start(&[]);
     target.with_topic("t55", 1).await;
-    let (mut client, session) = both(&target, "t55", "g55").await;
-    let request = staging(("t55", session), "g55", NOBODY, "t55", &[(0, 8)], 5);
+    let (mut client, session) = connect_and_init(&target, "t55", "g55").await;
+    let request = commit_request(("t55", session), "g55", NO_MEMBER, "t55", &[(0, 8)], 5);
     assert_eq!(send(&mut client, &request, 5).await, [0]);
     drop(client);
     target.kill_and_restart();
@@ -174,22 +182,22 @@ async fn they_outlive_a_kill() {
 }
 
 #[tokio::test]
-async fn t56_and_t58_members_commit_for_their_generation() {
+async fn txn_offset_commit_validates_member_and_generation() {
     let target = Target::shared();
     target.with_topic("t56", 1).await;
-    let shape = joining("g56", "");
-    let mut one = member(&target, &shape).await;
-    let (mut client, session) = both(&target, "t56", "g56").await;
+    let shape = join_params("g56", "");
+    let mut one = join(&target, &shape).await;
+    let (mut client, session) = connect_and_init(&target, "t56", "g56").await;
     assert_eq!(add_group(&mut client, "t56", session, "g56", 3).await, 0);
     let id = one.id.clone();
-    let now = one.generation;
-    let mut stage = async |who: Who<'_>| {
-        let request = staging(("t56", session), "g56", who, "t56", &[(0, 8)], 3);
+    let generation = one.generation;
+    let mut stage = async |committer: Committer<'_>| {
+        let request = commit_request(("t56", session), "g56", committer, "t56", &[(0, 8)], 3);
         send(&mut client, &request, 3).await
     };
     // Before SyncGroup, a transactional commit is accepted but a plain one is not.
-    assert_eq!(stage((&id, None, now)).await, [0]);
-    let plain = group::commit_request("g56", (&id, now), "t56", &[(0, 8)]);
+    assert_eq!(stage((&id, None, generation)).await, [0]);
+    let plain = group::commit_request("g56", (&id, generation), "t56", &[(0, 8)]);
     let plain = one
         .client
         .call(&plain, group::COMMIT_VERSION)
@@ -198,85 +206,96 @@ async fn t56_and_t58_members_commit_for_their_generation() {
     assert_eq!(plain.topics[0].partitions[0].error_code, 27);
     let synced = one.sync("g56", &[(&id, "a")]).await;
     assert_eq!(synced.error_code, 0);
-    for (who, code) in [
-        ((&*id, None, now), 0),
-        ((&*id, None, now - 1), 22),
-        ((&*id, None, now + 1), 22),
-        (("nobody", None, now), 25),
+    for (committer, code) in [
+        ((&*id, None, generation), 0),
+        ((&*id, None, generation - 1), 22),
+        ((&*id, None, generation + 1), 22),
+        (("nobody", None, generation), 25),
         ((&*id, None, -1), 22),
         (("", None, -1), 0),
     ] {
-        assert_eq!(stage(who).await, [code], "{who:?}");
+        assert_eq!(stage(committer).await, [code], "{committer:?}");
     }
 }
 
 #[tokio::test]
-async fn t56_of_a_static_member() {
+async fn txn_offset_commit_validates_the_static_instance_id() {
     let target = Target::shared();
     target.with_topic("t56-static", 1).await;
-    let mut shape = joining("g56-static", "");
+    let mut shape = join_params("g56-static", "");
     shape.instance = Some("i");
-    let mut one = member(&target, &shape).await;
+    let mut one = join(&target, &shape).await;
     let id = one.id.clone();
     assert_eq!(one.sync("g56-static", &[(&id, "a")]).await.error_code, 0);
-    let (mut client, session) = both(&target, "t56-static", "g56-static").await;
-    for (who, code) in [
+    let (mut client, session) = connect_and_init(&target, "t56-static", "g56-static").await;
+    for (committer, code) in [
         ((&*id, Some("i"), one.generation), 0),
         (("nobody", Some("i"), one.generation), 82),
         ((&*id, Some("j"), one.generation), 25),
     ] {
-        let of = [(0, 8)];
-        let request = staging(
+        let offsets = [(0, 8)];
+        let request = commit_request(
             ("t56-static", session),
             "g56-static",
-            who,
+            committer,
             "t56-static",
-            &of,
+            &offsets,
             5,
         );
-        assert_eq!(send(&mut client, &request, 5).await, [code], "{who:?}");
+        assert_eq!(
+            send(&mut client, &request, 5).await,
+            [code],
+            "{committer:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn t59_a_group_that_is_not_there() {
+async fn txn_offset_commit_to_an_unknown_group_needs_no_generation() {
     let target = Target::shared();
     target.with_topic("t59", 1).await;
-    let (mut client, session) = both(&target, "t59", "g59").await;
-    for (group, who, version, code) in [
+    let (mut client, session) = connect_and_init(&target, "t59", "g59").await;
+    for (group, committer, version, code) in [
         ("g59-a", ("x", None, 3), 3, 22),
         ("g59-a", ("x", None, 3), 5, 22),
-        ("g59-b", NOBODY, 3, 0),
-        ("g59-c", NOBODY, 5, 0),
-        ("", NOBODY, 3, 24),
-        ("", NOBODY, 5, 24),
+        ("g59-b", NO_MEMBER, 3, 0),
+        ("g59-c", NO_MEMBER, 5, 0),
+        ("", NO_MEMBER, 3, 24),
+        ("", NO_MEMBER, 5, 24),
     ] {
         if !group.is_empty() {
             groups::connect(&target, group).await;
             assert_eq!(add_group(&mut client, "t59", session, group, 3).await, 0);
         }
-        let request = staging(("t59", session), group, who, "t59", &[(0, 8)], version);
+        let request = commit_request(
+            ("t59", session),
+            group,
+            committer,
+            "t59",
+            &[(0, 8)],
+            version,
+        );
         let codes = send(&mut client, &request, version).await;
         assert_eq!(codes, [code], "{group} v{version}");
     }
 }
 
 #[tokio::test]
-async fn a_group_of_a_transaction_without_offsets_is_no_group() {
+async fn add_offsets_without_a_commit_creates_no_group() {
     let target = Target::shared();
-    let (mut client, session) = both(&target, "t60", "g60").await;
+    let (mut client, session) = connect_and_init(&target, "t60", "g60").await;
     for (commit, state) in [(false, "CompleteAbort"), (true, "CompleteCommit")] {
         assert_eq!(add_group(&mut client, "t60", session, "g60", 3).await, 0);
         assert_eq!(end(&mut client, "t60", session, commit, 3).await.0, 0);
         await_state(&mut client, "t60", state).await;
     }
     let request = DescribeGroupsRequest::default().with_groups(vec![group_id("g60")]);
-    let answer = client.call(&request, 5).await.unwrap();
-    let state = &answer.groups[0];
+    let response = client.call(&request, 5).await.unwrap();
+    let state = &response.groups[0];
     assert_eq!((state.error_code, state.group_state.as_str()), (0, "Dead"));
     let request = DeleteGroupsRequest::default().with_groups_names(vec![group_id("g60")]);
-    let answer = client.call(&request, 2).await.unwrap();
-    assert_eq!(answer.results[0].error_code, 69);
+    let response = client.call(&request, 2).await.unwrap();
+    assert_eq!(response.results[0].error_code, 69);
     let listed = client.call(&ListGroupsRequest::default(), 3).await.unwrap();
     let named = listed
         .groups
@@ -286,14 +305,14 @@ async fn a_group_of_a_transaction_without_offsets_is_no_group() {
 }
 
 #[tokio::test]
-async fn t61_and_t62_the_transaction_is_looked_at_first() {
+async fn txn_offset_commit_verifies_the_transaction_first() {
     // Use a dedicated broker: Kafka batches concurrent verifications, and picks the error code by
     // the newest request version among them.
     let target = Target::start(&[]);
     target.with_topic("t61", 1).await;
-    let (mut client, session) = both(&target, "t61", "g61").await;
+    let (mut client, session) = connect_and_init(&target, "t61", "g61").await;
     let mut stage = async |id: &str, session: Session, v: i16| {
-        let request = staging((id, session), "g61", NOBODY, "t61", &[(0, 8)], v);
+        let request = commit_request((id, session), "g61", NO_MEMBER, "t61", &[(0, 8)], v);
         send(&mut client, &request, v).await[0]
     };
     let mut outside = Vec::new();
@@ -316,11 +335,18 @@ async fn t61_and_t62_the_transaction_is_looked_at_first() {
 }
 
 #[tokio::test]
-async fn long_metadata_fail_their_partition_alone() {
+async fn oversized_metadata_fails_only_its_partition() {
     let target = Target::shared();
     target.with_topic("t63", 2).await;
-    let (mut client, session) = both(&target, "t63", "g63").await;
-    let mut request = staging(("t63", session), "g63", NOBODY, "t63", &[(0, 8), (1, 8)], 5);
+    let (mut client, session) = connect_and_init(&target, "t63", "g63").await;
+    let mut request = commit_request(
+        ("t63", session),
+        "g63",
+        NO_MEMBER,
+        "t63",
+        &[(0, 8), (1, 8)],
+        5,
+    );
     let long = text(&"x".repeat(4097));
     request.topics[0].partitions[1].committed_metadata = Some(long);
     assert_eq!(send(&mut client, &request, 5).await, [0, 12]);

@@ -12,8 +12,8 @@ use store_adapter::runtime::{BoxFuture, Clock, Env};
 use store_adapter::store::{LogStore, Rewrite};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepHook, StepOp, StepOutcome};
 
-use crate::sift::{every, fill, is_empty};
-use crate::support::{EPOCH, add, config, log, open, read_all, store_on, submit_sized};
+use crate::compaction::{fill, is_empty, keep_every};
+use crate::support::{EPOCH, add_log, config, log, open, read_all, store_on, submit_sized};
 
 /// Counts the bytes that are read.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ impl StepHook for Reads {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_of_many_logs_side_by_side_is_not_read_once_for_each() {
+async fn shared_file_is_not_reread_for_each_compacted_log() {
     const LOGS: u32 = 20;
     const END: i64 = 500;
     let (volume, reads) = (MemoryVolume::new(), Arc::new(Reads::default()));
@@ -37,7 +37,7 @@ async fn a_file_of_many_logs_side_by_side_is_not_read_once_for_each() {
     let index = Arc::new(MemoryIndex::new());
     let store = JournalStore::new(Env::real(), mount, index, JournalConfig::default());
     open(&store, 1).await.unwrap();
-    join_all((0..LOGS).map(|n| add(&store, n))).await;
+    join_all((0..LOGS).map(|n| add_log(&store, n))).await;
     // About 11 MB, which is more than one read covers.
     for end in 0..END {
         let round = (0..LOGS).map(|n| submit_sized(&store, n, end, 1, 1_000));
@@ -47,21 +47,21 @@ async fn a_file_of_many_logs_side_by_side_is_not_read_once_for_each() {
         .await
         .unwrap();
     reads.0.store(0, Ordering::SeqCst);
-    let sift = |n| {
+    let compact = |n| {
         store.rewrite(Rewrite {
             log: log(n),
             upto: END,
-            ..every(7, EPOCH, true)
+            ..keep_every(7, EPOCH, true)
         })
     };
-    try_join_all((0..LOGS / 2).map(sift)).await.unwrap();
+    try_join_all((0..LOGS / 2).map(compact)).await.unwrap();
     let read = reads.0.load(Ordering::SeqCst);
     assert!((10_000_000..22_000_000).contains(&read), "{read}");
-    let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-    assert_eq!(open(&taker, 2).await.unwrap().damaged, []);
+    let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    assert_eq!(open(&new_owner, 2).await.unwrap().damaged, []);
     for (n, expected) in (0..).zip(&mut expected) {
         expected.retain(|batch| n >= LOGS / 2 || batch.base_offset % 7 == 0);
-        let mut found = read_all(&taker, n).await.unwrap();
+        let mut found = read_all(&new_owner, n).await.unwrap();
         found.retain(|batch| !is_empty(batch));
         assert!(found == *expected, "log {n}");
     }
@@ -69,9 +69,9 @@ async fn a_file_of_many_logs_side_by_side_is_not_read_once_for_each() {
 
 /// A clock that advances only by sleeps, which return immediately.
 #[derive(Debug, Default)]
-struct Slept(Mutex<Duration>);
+struct VirtualClock(Mutex<Duration>);
 
-impl Clock for Slept {
+impl Clock for VirtualClock {
     fn wall_ms(&self) -> i64 {
         0
     }
@@ -87,12 +87,12 @@ impl Clock for Slept {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn compaction_keeps_to_its_limit_of_bytes() {
+async fn compaction_respects_its_rate_limit() {
     // Some 900 KB are read twice, and a quarter of them is written.
     for (limit, seconds) in [(0, 0..100), (1_000, 1_900..2_300)] {
-        let clock = Arc::new(Slept::default());
+        let clock = Arc::new(VirtualClock::default());
         let env = Env {
-            clock: Arc::<Slept>::clone(&clock),
+            clock: Arc::<VirtualClock>::clone(&clock),
             ..Env::real()
         };
         let (volume, index) = (Arc::new(MemoryVolume::new()), Arc::new(MemoryIndex::new()));
@@ -100,7 +100,7 @@ async fn compaction_keeps_to_its_limit_of_bytes() {
         fill(&store).await;
         let rewrite = Rewrite {
             bytes_per_second: NonZeroU64::new(limit),
-            ..every(4, EPOCH, true)
+            ..keep_every(4, EPOCH, true)
         };
         store.rewrite(rewrite).await.unwrap();
         let slept = clock.monotonic().as_secs();

@@ -2,10 +2,10 @@
 
 use blackbox::raw::{RawClient, ops};
 
-use super::reading::open;
+use super::reading::open_txn;
 use super::{TV1, TV2, batch, finish, send};
-use crate::kit::{P, Target, differs, end_of, produce_request, skipped_on_kafka, txn_version};
-use crate::trimming::delete;
+use crate::kit::{P, Target, differs, end_offset, produce_request, skipped_on_kafka, txn_version};
+use crate::trimming::delete_records;
 use crate::txn_apis::{self, Session, add, await_state, connect, describe, end, id_of};
 
 const REUSED: &str = "sequence-reused-after-abort";
@@ -21,7 +21,7 @@ impl Producer {
     /// Commits sequence number 0 at offset 0, then aborts 1-2 at offset 2 and 3 at offset 4.
     async fn after_abort(target: &Target, id: &'static str) -> Self {
         target.with_topic(id, 2).await;
-        let (client, session) = open(target, id).await;
+        let (client, session) = open_txn(target, id).await;
         let mut producer = Self {
             client,
             id,
@@ -37,8 +37,8 @@ impl Producer {
     }
 
     async fn add(&mut self, partition: i32) {
-        let of = [(self.id, &[partition][..])];
-        let added = add(&mut self.client, self.id, self.session, &of, 3).await;
+        let to_add = [(self.id, &[partition][..])];
+        let added = add(&mut self.client, self.id, self.session, &to_add, 3).await;
         assert_eq!(added, [0]);
     }
 
@@ -55,7 +55,7 @@ impl Producer {
 }
 
 #[tokio::test]
-async fn an_aborted_batch_is_a_duplicate_until_a_later_transaction_includes_its_partition() {
+async fn aborted_batch_is_a_duplicate_until_its_partition_is_added_again() {
     let target = Target::shared();
     let mut producer = Producer::after_abort(&target, "reused").await;
     let duplicate = differs(REUSED, (48, -1), (0, 2));
@@ -75,7 +75,7 @@ async fn an_aborted_batch_is_a_duplicate_until_a_later_transaction_includes_its_
         assert_eq!(producer.send(sequence, count).await, expected);
     }
     assert_eq!(producer.send(0, 1).await, (0, 0), "a committed batch");
-    assert_eq!(end_of(&mut producer.client, "reused").await, 6);
+    assert_eq!(end_offset(&mut producer.client, "reused").await, 6);
 }
 
 #[tokio::test]
@@ -92,7 +92,7 @@ async fn a_late_copy_of_an_aborted_batch_does_not_disturb_the_next_transaction()
     assert_eq!(producer.send(3, 1).await, rejected);
     assert_eq!(producer.send(4, 1).await, (0, 6), "a retry");
     finish(&mut producer.client, "late-copy", producer.session, true).await;
-    assert_eq!(end_of(&mut producer.client, "late-copy").await, 8);
+    assert_eq!(end_offset(&mut producer.client, "late-copy").await, 8);
 }
 
 #[tokio::test]
@@ -103,7 +103,7 @@ async fn an_abort_that_raises_the_epoch_leaves_no_sequence_number_to_reuse() {
     let (target, id) = (Target::shared(), "raised-by-abort");
     target.with_topic(id, 1).await;
     let mut client = connect(&target, id).await;
-    let (pid, epoch) = txn_apis::begin(&mut client, id).await;
+    let (pid, epoch) = txn_apis::new_session(&mut client, id).await;
     let (old, new) = (P(pid, epoch, 0, 1), P(pid, epoch + 1, 0, 1));
     assert_eq!(send(&mut client, id, id, old, TV2).await, (0, 0));
     let ended = end(&mut client, id, (pid, epoch), false, 5).await;
@@ -150,7 +150,7 @@ async fn reuse_is_recognized_after_restarts_and_deletion_even_without_verificati
     assert_eq!(producer.send(0, 1).await, (0, 0));
     assert_eq!(producer.send(1, 2).await, (59, -1), "from the snapshot");
 
-    let deleted = delete(&mut producer.client, 2, id, &[(0, -1)]).await;
+    let deleted = delete_records(&mut producer.client, 2, id, &[(0, -1)]).await;
     assert_eq!(deleted, [(0, 0, 6)]);
     target.kill_and_restart();
     producer.reconnect(&target).await;
@@ -160,6 +160,6 @@ async fn reuse_is_recognized_after_restarts_and_deletion_even_without_verificati
     let response = &txn_apis::produce(&mut producer.client, &request, TV1).await[0];
     // With the real log start offset, Java and franz-go would continue without an abort.
     assert_eq!((response.error_code, response.log_start_offset), (59, 0));
-    assert_eq!(end_of(&mut producer.client, id).await, 6);
-    target.log_is_clean(&[]);
+    assert_eq!(end_offset(&mut producer.client, id).await, 6);
+    target.assert_log_clean(&[]);
 }

@@ -16,16 +16,16 @@ use store_adapter::runtime::{BoxFuture, Clock, Env};
 use store_adapter::store::{FetchedBatch, LogStore, Op, ReadParams, StoreError};
 use store_adapter::volume::PosixVolume;
 
-use crate::support::{EPOCH, add, config, log, open, submit_sized};
+use crate::support::{EPOCH, add_log, config, log, open, submit_sized};
 
 /// A clock whose monotonic time the test advances.
 #[derive(Debug)]
-struct Late {
+struct ManualClock {
     real: Arc<dyn Clock>,
     seconds: AtomicU64,
 }
 
-impl Clock for Late {
+impl Clock for ManualClock {
     fn wall_ms(&self) -> i64 {
         self.real.wall_ms()
     }
@@ -40,20 +40,20 @@ impl Clock for Late {
 }
 
 /// A store in a directory with batches of these sizes.
-async fn filled(dir: &Path, sizes: &[usize]) -> (JournalStore, Arc<Late>) {
+async fn filled(dir: &Path, sizes: &[usize]) -> (JournalStore, Arc<ManualClock>) {
     let real = Env::real();
-    let clock = Arc::new(Late {
+    let clock = Arc::new(ManualClock {
         real: Arc::clone(&real.clock),
         seconds: AtomicU64::new(0),
     });
     let env = Env {
-        clock: Arc::<Late>::clone(&clock),
+        clock: Arc::<ManualClock>::clone(&clock),
         ..real
     };
     let volume = Arc::new(PosixVolume::open(dir).unwrap());
     let store = JournalStore::new(env, volume, Arc::new(MemoryIndex::new()), config());
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     for (end, size) in (0..).zip(sizes) {
         let outcome = submit_sized(&store, 0, end, fill(end), *size).await;
         outcome.unwrap();
@@ -72,8 +72,8 @@ fn sent(offset: i64, size: usize) -> Bytes {
         .to_bytes()
 }
 
-async fn pass(store: &JournalStore, wanted: ReadParams) -> Result<Vec<FetchedBatch>, StoreError> {
-    store.pass_on(log(0), wanted).await
+async fn fetch(store: &JournalStore, params: ReadParams) -> Result<Vec<FetchedBatch>, StoreError> {
+    store.pass_on(log(0), params).await
 }
 
 const ALL: ReadParams = ReadParams {
@@ -84,13 +84,13 @@ const ALL: ReadParams = ReadParams {
 };
 
 /// For each batch, whether it was returned as a file range.
-fn in_files(passed: &[FetchedBatch]) -> Vec<bool> {
-    let in_file = |passed: &FetchedBatch| matches!(passed, FetchedBatch::File { .. });
-    passed.iter().map(in_file).collect()
+fn zero_copy_flags(fetched: &[FetchedBatch]) -> Vec<bool> {
+    let in_file = |fetched: &FetchedBatch| matches!(fetched, FetchedBatch::File { .. });
+    fetched.iter().map(in_file).collect()
 }
 
-fn bytes(passed: &FetchedBatch) -> Bytes {
-    match passed {
+fn bytes(fetched: &FetchedBatch) -> Bytes {
+    match fetched {
         FetchedBatch::Read(batch) => batch.bytes.clone(),
         FetchedBatch::File { range, .. } => range.read().unwrap(),
     }
@@ -106,19 +106,19 @@ fn journals(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_batch_is_read_once_a_minute() {
+async fn large_batch_is_verified_once_a_minute() {
     let dir = tempfile::tempdir().unwrap();
     let sizes = [300_000, 40_000, 300_000, 100];
     let (store, clock) = filled(dir.path(), &sizes).await;
     for minute in 0..3 {
         // Batches that were just written are not read at all.
-        for (round, large) in [(0, minute == 0), (1, true), (2, true)] {
-            let passed = pass(&store, ALL).await.unwrap();
-            let expected = [large, large, large, false];
-            assert_eq!(in_files(&passed), expected, "{minute}, {round}");
-            for (offset, (passed, size)) in (0..).zip(passed.iter().zip(sizes)) {
-                assert_eq!(passed.last_offset(), offset);
-                assert!(bytes(passed) == sent(offset, size), "{offset}");
+        for (round, zero_copy) in [(0, minute == 0), (1, true), (2, true)] {
+            let fetched = fetch(&store, ALL).await.unwrap();
+            let expected = [zero_copy, zero_copy, zero_copy, false];
+            assert_eq!(zero_copy_flags(&fetched), expected, "{minute}, {round}");
+            for (offset, (fetched, size)) in (0..).zip(fetched.iter().zip(sizes)) {
+                assert_eq!(fetched.last_offset(), offset);
+                assert!(bytes(fetched) == sent(offset, size), "{offset}");
             }
         }
         clock.seconds.fetch_add(61, Ordering::Relaxed);
@@ -127,63 +127,76 @@ async fn a_large_batch_is_read_once_a_minute() {
 
 /// A fetch of recently verified batches completes on its first poll, without an I/O thread.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_right_lately_is_found_without_asking_anybody() {
+async fn recently_verified_batches_are_returned_without_io() {
     let dir = tempfile::tempdir().unwrap();
     let sizes = [300_000, 40_000, 300_000, 100];
     let (store, clock) = filled(dir.path(), &sizes).await;
-    let large = ReadParams { upto: 3, ..ALL };
-    let at_once = |wanted| pass(&store, wanted).now_or_never();
-    assert_eq!(in_files(&at_once(large).unwrap().unwrap()), [true; 3]);
+    let zero_copy = ReadParams { upto: 3, ..ALL };
+    let poll_once = |params| fetch(&store, params).now_or_never();
+    assert_eq!(
+        zero_copy_flags(&poll_once(zero_copy).unwrap().unwrap()),
+        [true; 3]
+    );
     // The last one has to be read.
     assert_eq!(
-        in_files(&pass(&store, ALL).await.unwrap()),
+        zero_copy_flags(&fetch(&store, ALL).await.unwrap()),
         [true, true, true, false]
     );
     clock.seconds.fetch_add(61, Ordering::Relaxed);
-    assert_eq!(in_files(&pass(&store, large).await.unwrap()), [false; 3]);
-    assert_eq!(in_files(&at_once(large).unwrap().unwrap()), [true; 3]);
+    assert_eq!(
+        zero_copy_flags(&fetch(&store, zero_copy).await.unwrap()),
+        [false; 3]
+    );
+    assert_eq!(
+        zero_copy_flags(&poll_once(zero_copy).unwrap().unwrap()),
+        [true; 3]
+    );
     // The same holds for a closed file once its index is cached.
     submit_sized(&store, 0, 4, fill(4), 300_000).await.unwrap();
     submit_sized(&store, 0, 5, fill(5), 100).await.unwrap();
     assert!(journals(dir.path()).len() > 1);
-    pass(&store, large).await.unwrap();
-    let passed = at_once(large).unwrap().unwrap();
-    assert_eq!(in_files(&passed), [true; 3]);
-    for (offset, (passed, size)) in (0..).zip(passed.iter().zip(sizes)) {
-        assert!(bytes(passed) == sent(offset, size), "{offset}");
+    fetch(&store, zero_copy).await.unwrap();
+    let fetched = poll_once(zero_copy).unwrap().unwrap();
+    assert_eq!(zero_copy_flags(&fetched), [true; 3]);
+    for (offset, (fetched, size)) in (0..).zip(fetched.iter().zip(sizes)) {
+        assert!(bytes(fetched) == sent(offset, size), "{offset}");
     }
 }
 
 /// For a short run, copying is cheaper than handing it to a sender thread.
 #[tokio::test(flavor = "multi_thread")]
-async fn less_than_256_kib_in_a_row_is_read() {
+async fn runs_under_256_kib_are_copied() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = filled(dir.path(), &[80_000, 80_000, 80_000, 80_000]).await;
-    for (from, max_bytes, large) in [
+    for (from, max_bytes, zero_copy) in [
         (0, usize::MAX, true),
         (1, usize::MAX, false),
         (0, 319_999, false),
         (0, 320_000, true),
     ] {
-        let wanted = ReadParams {
+        let params = ReadParams {
             from,
             max_bytes,
             ..ALL
         };
-        let passed = pass(&store, wanted).await.unwrap();
-        assert_eq!(in_files(&passed), vec![large; passed.len()], "{wanted:?}");
-        assert!(passed.len() >= 3);
-        for (offset, passed) in (from..).zip(&passed) {
-            assert!(bytes(passed) == sent(offset, 80_000), "{offset}");
+        let fetched = fetch(&store, params).await.unwrap();
+        assert_eq!(
+            zero_copy_flags(&fetched),
+            vec![zero_copy; fetched.len()],
+            "{params:?}"
+        );
+        assert!(fetched.len() >= 3);
+        for (offset, fetched) in (from..).zip(&fetched) {
+            assert!(bytes(fetched) == sent(offset, 80_000), "{offset}");
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_limits_are_those_of_a_read() {
+async fn zero_copy_fetch_respects_read_limits() {
     let dir = tempfile::tempdir().unwrap();
     let (store, clock) = filled(dir.path(), &[300_000, 40_000, 300_000, 100]).await;
-    let wanted = |from, max_bytes, upto, within| ReadParams {
+    let params = |from, max_bytes, upto, within| ReadParams {
         from,
         max_bytes,
         upto,
@@ -192,33 +205,33 @@ async fn the_limits_are_those_of_a_read() {
     // File ranges first, then reads after the minute expires, then file ranges again.
     for seconds in [0, 61, 0] {
         clock.seconds.fetch_add(seconds, Ordering::Relaxed);
-        for (wanted, from, count) in [
-            (wanted(0, 0, 4, false), 0, 1),
-            (wanted(0, 0, 4, true), 0, 0),
-            (wanted(0, 299_999, 4, true), 0, 0),
-            (wanted(0, 300_000, 4, true), 0, 1),
-            (wanted(0, 340_000, 4, true), 0, 2),
-            (wanted(1, 339_999, 4, false), 1, 1),
-            (wanted(1, 340_000, 4, false), 1, 2),
-            (wanted(1, 1 << 20, 2, false), 1, 1),
-            (wanted(1, 1 << 20, 4, false), 1, 3),
-            (wanted(4, 1 << 20, 4, false), 4, 0),
+        for (params, from, count) in [
+            (params(0, 0, 4, false), 0, 1),
+            (params(0, 0, 4, true), 0, 0),
+            (params(0, 299_999, 4, true), 0, 0),
+            (params(0, 300_000, 4, true), 0, 1),
+            (params(0, 340_000, 4, true), 0, 2),
+            (params(1, 339_999, 4, false), 1, 1),
+            (params(1, 340_000, 4, false), 1, 2),
+            (params(1, 1 << 20, 2, false), 1, 1),
+            (params(1, 1 << 20, 4, false), 1, 3),
+            (params(4, 1 << 20, 4, false), 4, 0),
         ] {
-            let passed = pass(&store, wanted).await.unwrap();
-            let offsets: Vec<i64> = passed.iter().map(FetchedBatch::last_offset).collect();
+            let fetched = fetch(&store, params).await.unwrap();
+            let offsets: Vec<i64> = fetched.iter().map(FetchedBatch::last_offset).collect();
             assert_eq!(
                 offsets,
                 (from..from + count).collect::<Vec<_>>(),
-                "{wanted:?}"
+                "{params:?}"
             );
         }
     }
-    let beyond = pass(&store, wanted(5, 1, 9, false)).await;
+    let beyond = fetch(&store, params(5, 1, 9, false)).await;
     assert_eq!(beyond, Err(StoreError::OutOfRange { start: 0, end: 4 }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_is_seen_by_who_reads_and_a_minute_later_by_who_passes_on() {
+async fn zero_copy_fetch_detects_corruption_within_a_minute() {
     let dir = tempfile::tempdir().unwrap();
     let (store, clock) = filled(dir.path(), &[300_000, 300_000]).await;
     let first = ReadParams {
@@ -226,9 +239,9 @@ async fn damage_is_seen_by_who_reads_and_a_minute_later_by_who_passes_on() {
         ..ALL
     };
     clock.seconds.fetch_add(61, Ordering::Relaxed);
-    for large in [false, true] {
-        let passed = pass(&store, first).await.unwrap();
-        assert_eq!(in_files(&passed), [large]);
+    for zero_copy in [false, true] {
+        let fetched = fetch(&store, first).await.unwrap();
+        assert_eq!(zero_copy_flags(&fetched), [zero_copy]);
     }
     let body = sent(0, 300_000);
     let place = |path: PathBuf| {
@@ -246,23 +259,23 @@ async fn damage_is_seen_by_who_reads_and_a_minute_later_by_who_passes_on() {
     assert!(corrupt(store.read(log(0), 0, 1, i64::MAX).await.map(drop)));
     // Once the earlier verification expires, a zero-copy fetch detects the corruption too.
     clock.seconds.fetch_add(61, Ordering::Relaxed);
-    assert!(corrupt(pass(&store, first).await.map(drop)));
+    assert!(corrupt(fetch(&store, first).await.map(drop)));
     // The other batch is intact.
     let other = ReadParams { from: 1, ..first };
-    for large in [false, true] {
-        let passed = pass(&store, other).await.unwrap();
-        assert_eq!(in_files(&passed), [large]);
-        assert!(bytes(&passed[0]) == sent(1, 300_000));
+    for zero_copy in [false, true] {
+        let fetched = fetch(&store, other).await.unwrap();
+        assert_eq!(zero_copy_flags(&fetched), [zero_copy]);
+        assert!(bytes(&fetched[0]) == sent(1, 300_000));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_being_passed_on_outlives_its_file() {
+async fn fetched_range_stays_readable_after_its_file_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
     // Files are closed after 256 KiB.
     let (store, _) = filled(dir.path(), &[70_000; 12]).await;
-    let passed = pass(&store, ALL).await.unwrap();
-    assert_eq!(in_files(&passed), [true; 12]);
+    let fetched = fetch(&store, ALL).await.unwrap();
+    assert_eq!(zero_copy_flags(&fetched), [true; 12]);
     let before = journals(dir.path());
     assert!(before.len() > 2, "{before:?}");
     let trim = Op::Trim {
@@ -278,9 +291,9 @@ async fn what_is_being_passed_on_outlives_its_file() {
         assert!(rounds < 3000, "the file is still there");
         pace.tick().await;
     }
-    for (offset, passed) in (0..).zip(&passed) {
-        assert!(bytes(passed) == sent(offset, 70_000), "{offset}");
+    for (offset, fetched) in (0..).zip(&fetched) {
+        assert!(bytes(fetched) == sent(offset, 70_000), "{offset}");
     }
-    let gone = pass(&store, ALL).await;
+    let gone = fetch(&store, ALL).await;
     assert_eq!(gone, Err(StoreError::OutOfRange { start: 11, end: 12 }));
 }

@@ -15,7 +15,7 @@ use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, Ste
 use tokio::sync::Notify;
 
 use crate::support::{
-    EPOCH, SHARD, add, files, io, log, open, read_all, store_on, submit_sized, tell,
+    EPOCH, SHARD, add_log, files, io, log, open, read_all, report, store_on, submit_sized,
 };
 
 /// Batches of a log; a file holds thirteen.
@@ -25,15 +25,15 @@ const KEPT: usize = 12;
 
 /// Keeps every nth batch.
 #[derive(Debug)]
-struct Every(i64);
+struct KeepEvery(i64);
 
-impl Every {
+impl KeepEvery {
     fn keeps(&self, offset: i64) -> bool {
         offset % self.0 == 0
     }
 }
 
-impl CompactionFilter for Every {
+impl CompactionFilter for KeepEvery {
     fn sift(&self, batch: &StoredBatch) -> Retained {
         if self.keeps(batch.base_offset) {
             Retained::Whole
@@ -45,27 +45,27 @@ impl CompactionFilter for Every {
 
 pub(crate) async fn fill(store: &JournalStore) {
     open(store, 1).await.unwrap();
-    add(store, 0).await;
-    add(store, 1).await;
+    add_log(store, 0).await;
+    add_log(store, 1).await;
     for end in 0..BATCHES {
         submit_sized(store, 0, end, 1, 20_000).await.unwrap();
         submit_sized(store, 1, end, 2, 300).await.unwrap();
     }
 }
 
-pub(crate) fn every(each: i64, epoch: LeaderEpoch, seal: bool) -> Rewrite {
+pub(crate) fn keep_every(each: i64, epoch: LeaderEpoch, seal: bool) -> Rewrite {
     Rewrite {
         log: log(0),
         epoch,
         upto: BATCHES - 1,
         seal,
-        sieve: Arc::new(Every(each)),
+        sieve: Arc::new(KeepEvery(each)),
         bytes_per_second: None,
     }
 }
 
-async fn sift(store: &JournalStore, epoch: LeaderEpoch) -> Result<Rewritten, StoreError> {
-    store.rewrite(every(4, epoch, true)).await
+async fn compact(store: &JournalStore, epoch: LeaderEpoch) -> Result<Rewritten, StoreError> {
+    store.rewrite(keep_every(4, epoch, true)).await
 }
 
 pub(crate) fn is_empty(batch: &StoredBatch) -> bool {
@@ -76,15 +76,19 @@ pub(crate) fn is_empty(batch: &StoredBatch) -> bool {
 /// the number of non-empty batches.
 async fn check(store: &JournalStore, sent: &[Vec<StoredBatch>; 2], what: &str) -> usize {
     let found = read_all(store, 0).await.unwrap();
-    let full: Vec<_> = found.iter().filter(|batch| !is_empty(batch)).collect();
-    for batch in &full {
+    let non_empty: Vec<_> = found.iter().filter(|batch| !is_empty(batch)).collect();
+    for batch in &non_empty {
         assert!(sent[0].contains(batch), "{what}: {}", batch.base_offset);
     }
     for kept in sent[0]
         .iter()
-        .filter(|batch| Every(4).keeps(batch.base_offset))
+        .filter(|batch| KeepEvery(4).keeps(batch.base_offset))
     {
-        assert!(full.contains(&kept), "{what}: {} is gone", kept.base_offset);
+        assert!(
+            non_empty.contains(&kept),
+            "{what}: {} is gone",
+            kept.base_offset
+        );
     }
     assert_eq!(found.last(), sent[0].last(), "{what}");
     for offset in 0..BATCHES {
@@ -95,7 +99,7 @@ async fn check(store: &JournalStore, sent: &[Vec<StoredBatch>; 2], what: &str) -
         assert!(next.last_offset >= offset, "{what}");
     }
     assert_eq!(read_all(store, 1).await.unwrap(), sent[1], "{what}");
-    full.len()
+    non_empty.len()
 }
 
 pub(crate) async fn both(store: &JournalStore) -> [Vec<StoredBatch>; 2] {
@@ -106,7 +110,7 @@ pub(crate) async fn both(store: &JournalStore) -> [Vec<StoredBatch>; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_passes_stays_and_the_rest_gives_its_space_back() {
+async fn compaction_keeps_retained_batches_and_reclaims_the_rest() {
     let volume = MemoryVolume::new();
     let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
     fill(&store).await;
@@ -114,11 +118,11 @@ async fn what_passes_stays_and_the_rest_gives_its_space_back() {
     let settled = store.settled(log(0)).unwrap();
     assert!(settled > 0 && settled < BATCHES, "{settled}");
     // Without `seal`, the active file is not compacted.
-    let some = store.rewrite(every(4, EPOCH, false)).await.unwrap();
+    let some = store.rewrite(keep_every(4, EPOCH, false)).await.unwrap();
     assert_eq!(some.upto, settled);
     assert!(some.bytes_after < some.bytes_before / 2, "{some:?}");
     let left = check(&store, &sent, "open").await;
-    let all = sift(&store, EPOCH).await.unwrap();
+    let all = compact(&store, EPOCH).await.unwrap();
     assert_eq!(all.upto, BATCHES - 1);
     assert_eq!(store.settled(log(0)), Some(BATCHES));
     assert!(left > KEPT);
@@ -131,7 +135,7 @@ async fn what_passes_stays_and_the_rest_gives_its_space_back() {
     assert!(bytes < 400_000, "{bytes}");
     // Repeating the compaction changes nothing.
     let before = files(&volume).await;
-    let again = sift(&store, EPOCH).await.unwrap();
+    let again = compact(&store, EPOCH).await.unwrap();
     assert_eq!(again.bytes_before, again.bytes_after);
     assert_eq!(files(&volume).await, before);
     // The log still accepts appends, and its pieces cover the gaps.
@@ -146,10 +150,10 @@ async fn what_passes_stays_and_the_rest_gives_its_space_back() {
     }
     assert_eq!(next, BATCHES + 1);
     store.close().await.unwrap();
-    let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-    assert_eq!(open(&taker, 2).await.unwrap().damaged, []);
-    assert_eq!(read_all(&taker, 1).await.unwrap(), sent[1]);
-    taker.close().await.unwrap();
+    let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    assert_eq!(open(&new_owner, 2).await.unwrap().damaged, []);
+    assert_eq!(read_all(&new_owner, 1).await.unwrap(), sent[1]);
+    new_owner.close().await.unwrap();
     let findings = io(async move {
         let shard = OfflineShard::read(Arc::new(volume), SHARD).await.unwrap();
         shard.check(true).await
@@ -158,27 +162,32 @@ async fn what_passes_stays_and_the_rest_gives_its_space_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_who_holds_the_log_may() {
+async fn fenced_leader_or_owner_cannot_compact() {
     let volume = MemoryVolume::new();
     let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
     fill(&store).await;
     let sent = both(&store).await;
     store.acquire(log(0), LeaderEpoch(2)).await.unwrap();
-    assert_eq!(sift(&store, EPOCH).await, Err(StoreError::Fenced));
+    assert_eq!(compact(&store, EPOCH).await, Err(StoreError::Fenced));
     assert_eq!(both(&store).await, sent);
-    assert!(sift(&store, LeaderEpoch(2)).await.is_ok());
-    let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-    open(&taker, 2).await.unwrap();
-    let before = both(&taker).await;
-    assert!(store.rewrite(every(8, LeaderEpoch(2), true)).await.is_err());
-    assert_eq!(both(&taker).await, before);
+    assert!(compact(&store, LeaderEpoch(2)).await.is_ok());
+    let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    open(&new_owner, 2).await.unwrap();
+    let before = both(&new_owner).await;
+    assert!(
+        store
+            .rewrite(keep_every(8, LeaderEpoch(2), true))
+            .await
+            .is_err()
+    );
+    assert_eq!(both(&new_owner).await, before);
 }
 
 /// Stops the process at one step of a compaction.
 #[derive(Debug, Default)]
 struct StopAt {
     armed: AtomicBool,
-    behind: bool,
+    after_step: bool,
     /// Steps remaining before the stop.
     left: AtomicU64,
     stopped: AtomicBool,
@@ -194,7 +203,7 @@ impl StepHook for StopAt {
         } else if counts && self.left.fetch_sub(1, Ordering::SeqCst) == 0 {
             self.stopped.store(true, Ordering::SeqCst);
             self.stops.notify_one();
-            outcome = if self.behind {
+            outcome = if self.after_step {
                 StepOutcome::StopAfter
             } else {
                 StepOutcome::Stop
@@ -205,11 +214,11 @@ impl StepHook for StopAt {
 }
 
 /// Returns whether the crash happened before compaction finished.
-async fn crash_at(steps: u64, behind: bool, cut: bool) -> bool {
-    let what = format!("step {steps}, behind {behind}, cut {cut}");
+async fn crash_at(steps: u64, after_step: bool, power_cut: bool) -> bool {
+    let what = format!("step {steps}, behind {after_step}, cut {power_cut}");
     let volume = MemoryVolume::new();
     let hook = Arc::new(StopAt {
-        behind,
+        after_step,
         left: AtomicU64::new(steps),
         ..StopAt::default()
     });
@@ -219,58 +228,61 @@ async fn crash_at(steps: u64, behind: bool, cut: bool) -> bool {
     let sent = both(&store).await;
     hook.armed.store(true, Ordering::SeqCst);
     let crashed = tokio::select! {
-        done = sift(&store, EPOCH) => {
+        done = compact(&store, EPOCH) => {
             done.unwrap();
             false
         }
         () = hook.stops.notified() => true,
     };
     hook.stopped.store(true, Ordering::SeqCst);
-    if cut {
+    if power_cut {
         volume.power_cut(steps);
     }
-    let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-    let info = open(&taker, 2).await.unwrap();
+    let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    let info = open(&new_owner, 2).await.unwrap();
     assert_eq!(info.damaged, [], "{what}");
-    check(&taker, &sent, &what).await;
+    check(&new_owner, &sent, &what).await;
     let epoch = LeaderEpoch(2);
-    taker.acquire(log(0), epoch).await.unwrap();
+    new_owner.acquire(log(0), epoch).await.unwrap();
     // The next owner completes the compaction.
-    let all = sift(&taker, epoch).await.unwrap();
+    let all = compact(&new_owner, epoch).await.unwrap();
     assert_eq!(all.upto, BATCHES - 1, "{what}");
-    assert_eq!(check(&taker, &sent, &what).await, KEPT, "{what}");
-    taker.close().await.unwrap();
+    assert_eq!(check(&new_owner, &sent, &what).await, KEPT, "{what}");
+    new_owner.close().await.unwrap();
     crashed
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_crash_at_every_step_leaves_the_old_or_the_new() {
+async fn crash_at_any_compaction_step_leaves_old_or_new_data() {
     let mut crashes = 0;
     // Test several steps concurrently, because each run mostly waits for the debounce delay.
     for first in (0..).step_by(4) {
         let steps = (first..first + 4).flat_map(|steps| [(steps, true), (steps, false)]);
-        let runs =
-            steps.flat_map(|(steps, behind)| [(steps, behind, true), (steps, behind, false)]);
-        let runs = runs.map(|(steps, behind, cut)| tokio::spawn(crash_at(steps, behind, cut)));
-        let mut came = false;
+        let runs = steps.flat_map(|(steps, after_step)| {
+            [(steps, after_step, true), (steps, after_step, false)]
+        });
+        let runs = runs.map(|(steps, after_step, power_cut)| {
+            tokio::spawn(crash_at(steps, after_step, power_cut))
+        });
+        let mut any_crashed = false;
         for run in runs.collect::<Vec<_>>() {
             let crashed = run.await.unwrap();
             crashes += u32::from(crashed);
-            came |= crashed;
+            any_crashed |= crashed;
         }
-        if !came {
+        if !any_crashed {
             break;
         }
     }
-    tell(&format!("{crashes} crashes while files were sifted"));
+    report(&format!("{crashes} crashes while files were sifted"));
     assert!(crashes > 40, "{crashes}");
 }
 
 /// Applies the given outcome to the first rename onto a journal file.
 #[derive(Debug)]
-struct FirstRename(StepOutcome, AtomicBool);
+struct FailFirstRename(StepOutcome, AtomicBool);
 
-impl StepHook for FirstRename {
+impl StepHook for FailFirstRename {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let to = step.to.as_ref();
         let over = to.is_some_and(|to| to.as_str().ends_with(".log"));
@@ -281,22 +293,22 @@ impl StepHook for FirstRename {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rename_of_unknown_outcome_is_settled_by_the_next_one() {
+async fn in_doubt_rename_is_resolved_by_the_next_compaction() {
     for outcome in [
         StepOutcome::FailAfter(StepFault::Io),
         StepOutcome::Late(StepFault::Io),
     ] {
         let volume = MemoryVolume::new();
-        let hook = Arc::new(FirstRename(outcome, AtomicBool::new(false)));
+        let hook = Arc::new(FailFirstRename(outcome, AtomicBool::new(false)));
         let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
         let store = store_on(&mount, &Arc::new(MemoryIndex::new()));
         fill(&store).await;
         let sent = both(&store).await;
-        let some = sift(&store, EPOCH).await.unwrap();
+        let some = compact(&store, EPOCH).await.unwrap();
         assert!(hook.1.load(Ordering::SeqCst));
         assert_eq!(some.upto, 0, "{outcome:?}");
         check(&store, &sent, "unknown").await;
-        let all = sift(&store, EPOCH).await.unwrap();
+        let all = compact(&store, EPOCH).await.unwrap();
         assert_eq!(all.upto, BATCHES - 1, "{outcome:?}");
         assert_eq!(check(&store, &sent, "settled").await, KEPT, "{outcome:?}");
         for _ in 0..volume.late().len() {
@@ -305,17 +317,25 @@ async fn a_rename_of_unknown_outcome_is_settled_by_the_next_one() {
         }
         assert_eq!(check(&store, &sent, "late").await, KEPT, "{outcome:?}");
         store.close().await.unwrap();
-        let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
-        assert_eq!(open(&taker, 2).await.unwrap().damaged, [], "{outcome:?}");
-        assert_eq!(check(&taker, &sent, "reopened").await, KEPT, "{outcome:?}");
+        let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
+        assert_eq!(
+            open(&new_owner, 2).await.unwrap().damaged,
+            [],
+            "{outcome:?}"
+        );
+        assert_eq!(
+            check(&new_owner, &sent, "reopened").await,
+            KEPT,
+            "{outcome:?}"
+        );
     }
 }
 
 /// Delays renames, so that readers run between the steps of a file replacement.
 #[derive(Debug)]
-struct Slow(Arc<Notify>);
+struct DelayRenames(Arc<Notify>);
 
-impl StepHook for Slow {
+impl StepHook for DelayRenames {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let over = step.op == StepOp::Rename;
         let reads = Arc::clone(&self.0);
@@ -329,14 +349,14 @@ impl StepHook for Slow {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_in_the_middle_go_forward_and_miss_nothing_that_stays() {
+async fn concurrent_readers_progress_and_miss_no_retained_batch() {
     let volume = MemoryVolume::new();
     let reads = Arc::new(Notify::new());
     let quiet = store_on(&volume, &Arc::new(MemoryIndex::new()));
     fill(&quiet).await;
     quiet.close().await.unwrap();
     reads.notify_one();
-    let mount = volume.mount(Arc::new(Slow(Arc::clone(&reads))), None);
+    let mount = volume.mount(Arc::new(DelayRenames(Arc::clone(&reads))), None);
     let store = Arc::new(store_on(&mount, &Arc::new(MemoryIndex::new())));
     let done = Arc::new(AtomicBool::new(false));
     let waker = Arc::clone(&reads);
@@ -370,7 +390,7 @@ async fn readers_in_the_middle_go_forward_and_miss_nothing_that_stays() {
                         }
                     }
                 }
-                for kept in (0..BATCHES).filter(|offset| Every(4).keeps(*offset)) {
+                for kept in (0..BATCHES).filter(|offset| KeepEvery(4).keeps(*offset)) {
                     assert!(seen.contains(&kept), "{kept} was missed");
                 }
             }
@@ -379,7 +399,7 @@ async fn readers_in_the_middle_go_forward_and_miss_nothing_that_stays() {
     let readers: Vec<_> = readers.collect();
     for each in [2, 4] {
         store
-            .rewrite(every(each, LeaderEpoch(2), true))
+            .rewrite(keep_every(each, LeaderEpoch(2), true))
             .await
             .unwrap();
     }

@@ -21,7 +21,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Creates a store that was closed cleanly, or killed after its last acknowledgement.
-async fn written(killed: bool) -> tempfile::TempDir {
+async fn populated_dir(killed: bool) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     if killed {
         let mut child = start("fill", LAYOUT, dir.path(), 1);
@@ -30,28 +30,28 @@ async fn written(killed: bool) -> tempfile::TempDir {
     } else {
         stores::close(fill(LAYOUT, dir.path(), 1).await).await;
     }
-    let refused = damaged(dir.path(), "nothing", |_| ());
-    assert!(!refused);
+    let rejected = rejected_after(dir.path(), "nothing", |_| ());
+    assert!(!rejected);
     dir
 }
 
 /// Opens the store in a child process. Returns whether it was rejected; otherwise it must be
 /// intact.
-fn judge(dir: &Path, what: &str) -> bool {
+fn is_rejected(dir: &Path, what: &str) -> bool {
     counts::FLIPS.add(1);
-    let said = start("judge", LAYOUT, dir, 0).line();
-    let said = said.unwrap_or_else(|| panic!("{what}: no word, a panic or an end"));
-    let whole = vec![format!("{} {}", FILLED.start, FILLED.end); SINGLE.len()].join(" ");
-    let refused = said.starts_with("corrupt __store/shard-0/kv");
-    assert!(said == whole || refused, "{what}: {said}");
-    refused
+    let output = start("judge", LAYOUT, dir, 0).line();
+    let output = output.unwrap_or_else(|| panic!("{what}: no word, a panic or an end"));
+    let intact = vec![format!("{} {}", FILLED.start, FILLED.end); SINGLE.len()].join(" ");
+    let rejected = output.starts_with("corrupt __store/shard-0/kv");
+    assert!(output == intact || rejected, "{what}: {output}");
+    rejected
 }
 
-fn damaged(from: &Path, what: &str, damage: impl FnOnce(&Path)) -> bool {
+fn rejected_after(from: &Path, what: &str, corrupt: impl FnOnce(&Path)) -> bool {
     let dir = tempfile::tempdir().unwrap();
     copy(from, dir.path());
-    damage(dir.path());
-    judge(dir.path(), what)
+    corrupt(dir.path());
+    is_rejected(dir.path(), what)
 }
 
 /// The store's files: name and bytes.
@@ -70,18 +70,18 @@ fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 /// Flips seeded bits in every file, one at a time.
 pub(crate) async fn flips(_: Layout) {
     let mut random = fastrand::Rng::with_seed(15);
-    let mut refusals = 0;
+    let mut rejections = 0;
     for killed in [false, true] {
-        let from = written(killed).await;
+        let from = populated_dir(killed).await;
         let files = files(from.path());
         for n in 0..full_or(1000, 50) {
             // Every third flip goes to one of the small files.
             let small = n % 3 == 0;
-            let of: Vec<_> = files
+            let candidates: Vec<_> = files
                 .iter()
                 .filter(|(path, _)| path.ends_with("db") != small)
                 .collect();
-            let (path, bytes) = of[random.usize(0..of.len())];
+            let (path, bytes) = candidates[random.usize(0..candidates.len())];
             let mut at = random.usize(0..bytes.len());
             // Most of the large file is zero padding, where a flip tests little.
             while bytes[at] == 0 {
@@ -89,21 +89,21 @@ pub(crate) async fn flips(_: Layout) {
             }
             let bit = random.u32(0..8);
             let what = format!("bit {bit} of byte {at} of {}, flip {n}", path.display());
-            refusals += u32::from(damaged(from.path(), &what, |dir| {
+            rejections += u32::from(rejected_after(from.path(), &what, |dir| {
                 let mut bytes = bytes.clone();
                 bytes[at] ^= 1 << bit;
                 fs::write(dir.join(path), bytes).unwrap();
             }));
         }
     }
-    println!("15 kv: {refusals} flips refused, the others changed nothing");
+    println!("15 kv: {rejections} flips refused, the others changed nothing");
 }
 
 /// Truncates files at seeded lengths, deletes them, or replaces the database with a stale copy.
 pub(crate) async fn cuts_and_losses(_: Layout) {
     let mut random = fastrand::Rng::with_seed(14);
     for killed in [false, true] {
-        let from = written(killed).await;
+        let from = populated_dir(killed).await;
         for (path, bytes) in files(from.path()) {
             let large = path.ends_with("db");
             for n in 0..full_or(100, if large { 12 } else { 3 }) {
@@ -113,27 +113,27 @@ pub(crate) async fn cuts_and_losses(_: Layout) {
                     .map_or(0, |at| at + 1);
                 let len = if n == 0 { 0 } else { random.usize(0..used) };
                 let what = format!("{} cut at {len} of {}", path.display(), bytes.len());
-                let refused = damaged(from.path(), &what, |dir| {
+                let rejected = rejected_after(from.path(), &what, |dir| {
                     fs::write(dir.join(&path), &bytes[..len]).unwrap();
                 });
-                assert!(refused || !large || len * 2 > used, "{what}: served");
+                assert!(rejected || !large || len * 2 > used, "{what}: served");
             }
             let what = format!("{} gone", path.display());
-            let refused = damaged(from.path(), &what, |dir| {
+            let rejected = rejected_after(from.path(), &what, |dir| {
                 fs::remove_file(dir.join(&path)).unwrap();
             });
             let needed = path.ends_with("db") || path.ends_with("rounds");
-            assert!(refused || !needed, "{what}: served");
+            assert!(rejected || !needed, "{what}: served");
         }
     }
-    yesterday().await;
+    stale_database().await;
 }
 
 /// The commit count in `kv/rounds` exposes a database that lacks acknowledged commits.
-async fn yesterday() {
+async fn stale_database() {
     let dir = tempfile::tempdir().unwrap();
     let store = stores::open(LAYOUT, dir.path(), 1).await;
-    stores::add(&store, 0).await;
+    stores::add_log(&store, 0).await;
     store.submit(vec![stores::append(0, 0)]).await.unwrap();
     stores::close(store).await;
     let old = tempfile::tempdir().unwrap();
@@ -145,6 +145,6 @@ async fn yesterday() {
     fs::remove_dir_all(&sled).unwrap();
     copy(old.path(), &sled);
     counts::FLIPS.add(1);
-    let said = start("judge", LAYOUT, dir.path(), 0).line().unwrap();
-    assert!(said.contains("was acknowledged"), "{said}");
+    let output = start("judge", LAYOUT, dir.path(), 0).line().unwrap();
+    assert!(output.contains("was acknowledged"), "{output}");
 }

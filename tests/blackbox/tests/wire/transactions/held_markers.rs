@@ -7,33 +7,33 @@ use std::time::Duration;
 use blackbox::raw::RawClient;
 use kafka_protocol::messages::EndTxnResponse;
 
-use super::reading::{aborted, bases, committed, fetch, latest};
+use super::reading::{aborted, base_offsets, fetch, latest_offset, read_committed};
 use super::{TV1, send};
 use crate::kit::{P, Target, differs, skipped_on_kafka};
 use crate::reading::fetch_request;
 use crate::txn_apis::{
-    Session, add, add_group_once, add_once, await_state, begin, connect, describe, end,
-    end_request, init_request, partitions_of,
+    Session, add, add_group_once, add_once, await_state, connect, describe, end, end_request,
+    init_request, new_session, partitions_of,
 };
 
 /// A Fencepost broker that holds the markers of one transactional ID until they are released.
-struct Held(Target);
+struct HeldMarkers(Target);
 
-impl Held {
+impl HeldMarkers {
     async fn start(id: &str, topics: &[&str]) -> Self {
         let target = Target::start(&[("enable.faults", "true")]);
         for topic in topics {
             target.with_topic(topic, 1).await;
         }
         let fault = format!(r#"{{"kind":"hold-markers","transactionalId":"{id}"}}"#);
-        let (status, answer) = target.admin_call("POST", "/api/v1/faults", &fault);
-        assert_eq!(status, 201, "{answer}");
+        let (status, response) = target.admin_call("POST", "/api/v1/faults", &fault);
+        assert_eq!(status, 201, "{response}");
         Self(target)
     }
 
     fn release(&self) {
-        let (status, answer) = self.0.admin_call("DELETE", "/api/v1/faults/1", "");
-        assert_eq!(status, 204, "{answer}");
+        let (status, response) = self.0.admin_call("DELETE", "/api/v1/faults/1", "");
+        assert_eq!(status, 204, "{response}");
     }
 }
 
@@ -46,24 +46,24 @@ async fn end_once(
     v: i16,
 ) -> (i16, i64, i16) {
     let request = end_request(id, session, commit);
-    let answer: EndTxnResponse = client.call(&request, v).await.unwrap();
+    let response: EndTxnResponse = client.call(&request, v).await.unwrap();
     (
-        answer.error_code,
-        answer.producer_id.0,
-        answer.producer_epoch,
+        response.error_code,
+        response.producer_id.0,
+        response.producer_epoch,
     )
 }
 
 #[tokio::test]
-async fn t22_an_abort_whose_markers_are_held_is_only_ever_an_abort() {
+async fn abort_with_held_markers_cannot_become_a_commit() {
     if skipped_on_kafka() {
         return;
     }
-    let held = Held::start("t22", &["t22"]).await;
+    let held = HeldMarkers::start("t22", &["t22"]).await;
     let mut client = connect(&held.0, "t22").await;
-    let session = begin(&mut client, "t22").await;
-    let of = [("t22", &[0][..])];
-    assert_eq!(add(&mut client, "t22", session, &of, 3).await, [0]);
+    let session = new_session(&mut client, "t22").await;
+    let to_add = [("t22", &[0][..])];
+    assert_eq!(add(&mut client, "t22", session, &to_add, 3).await, [0]);
     let batch = P(session.0, session.1, 0, 1);
     assert_eq!(send(&mut client, "t22", "t22", batch, TV1).await, (0, 0));
     // A retry waits for the same decision and gets `COORDINATOR_NOT_AVAILABLE (15)`. The opposite
@@ -76,8 +76,8 @@ async fn t22_an_abort_whose_markers_are_held_is_only_ever_an_abort() {
         let state = describe(&mut client, "t22").await.transaction_state;
         assert_eq!(state.as_str(), "PrepareAbort");
     }
-    assert_eq!(latest(&mut client, "t22", 1).await, 0);
-    assert_eq!(latest(&mut client, "t22", 0).await, 1);
+    assert_eq!(latest_offset(&mut client, "t22", 1).await, 0);
+    assert_eq!(latest_offset(&mut client, "t22", 0).await, 1);
     held.release();
     await_state(&mut client, "t22", "CompleteAbort").await;
     for (commit, code) in [(false, 0), (true, 48)] {
@@ -86,23 +86,23 @@ async fn t22_an_abort_whose_markers_are_held_is_only_ever_an_abort() {
     }
     // Exactly one marker was written, and it is an ABORT.
     let all = fetch(&mut client, &fetch_request("t22", &[(0, 0)])).await;
-    assert_eq!(bases(&all), [0, 1]);
-    let seen = fetch(&mut client, &committed("t22", 0)).await;
+    assert_eq!(base_offsets(&all), [0, 1]);
+    let seen = fetch(&mut client, &read_committed("t22", 0)).await;
     assert_eq!(aborted(&seen), Some(vec![(session.0, 0)]));
 }
 
 #[tokio::test]
-async fn t25_a_commit_whose_markers_are_held_is_only_ever_a_commit() {
+async fn commit_with_held_markers_cannot_become_an_abort() {
     if skipped_on_kafka() {
         return;
     }
-    let held = Held::start("t25", &["t25"]).await;
+    let held = HeldMarkers::start("t25", &["t25"]).await;
     let mut client = connect(&held.0, "t25").await;
-    begin(&mut client, "t25").await;
-    let session = begin(&mut client, "t25").await;
+    new_session(&mut client, "t25").await;
+    let session = new_session(&mut client, "t25").await;
     assert_eq!(session.1, 1);
-    let of = [("t25", &[0][..])];
-    assert_eq!(add(&mut client, "t25", session, &of, 3).await, [0]);
+    let to_add = [("t25", &[0][..])];
+    assert_eq!(add(&mut client, "t25", session, &to_add, 3).await, [0]);
     let batch = P(session.0, session.1, 0, 1);
     assert_eq!(send(&mut client, "t25", "t25", batch, TV1).await, (0, 0));
     for _ in 0..2 {
@@ -120,18 +120,21 @@ async fn t25_a_commit_whose_markers_are_held_is_only_ever_a_commit() {
     assert_eq!(again, (0, session.0, 2));
     let other = end_once(&mut client, "t25", session, false, 5).await;
     assert_eq!(other, (48, -1, -1));
-    let seen = fetch(&mut client, &committed("t25", 0)).await;
-    assert_eq!((bases(&seen), aborted(&seen)), (vec![0, 1], Some(vec![])));
+    let seen = fetch(&mut client, &read_committed("t25", 0)).await;
+    assert_eq!(
+        (base_offsets(&seen), aborted(&seen)),
+        (vec![0, 1], Some(vec![]))
+    );
 }
 
 #[tokio::test]
-async fn t44_nothing_of_the_next_transaction_comes_before_the_markers_of_the_last() {
+async fn next_transaction_waits_for_the_previous_markers() {
     if skipped_on_kafka() {
         return;
     }
-    let held = Held::start("t44", &["t44-a", "t44-b"]).await;
+    let held = HeldMarkers::start("t44", &["t44-a", "t44-b"]).await;
     let mut client = connect(&held.0, "t44").await;
-    let session = begin(&mut client, "t44").await;
+    let session = new_session(&mut client, "t44").await;
     let both = [("t44-a", &[0][..]), ("t44-b", &[0][..])];
     assert_eq!(add(&mut client, "t44", session, &both, 3).await, [0, 0]);
     for topic in ["t44-a", "t44-b"] {
@@ -156,21 +159,21 @@ async fn t44_nothing_of_the_next_transaction_comes_before_the_markers_of_the_las
     let batch = P(session.0, session.1, 1, 1);
     // The batch follows the previous transaction's marker.
     assert_eq!(send(&mut client, "t44", "t44-b", batch, TV1).await, (0, 2));
-    assert_eq!(latest(&mut client, "t44-b", 1).await, 2);
+    assert_eq!(latest_offset(&mut client, "t44-b", 1).await, 2);
     assert_eq!(end(&mut client, "t44", session, false, 3).await.0, 0);
-    let seen = fetch(&mut client, &committed("t44-b", 0)).await;
-    assert_eq!(bases(&seen), [0, 1, 2, 3]);
+    let seen = fetch(&mut client, &read_committed("t44-b", 0)).await;
+    assert_eq!(base_offsets(&seen), [0, 1, 2, 3]);
     assert_eq!(aborted(&seen), Some(vec![(session.0, 2)]));
 }
 
 #[tokio::test]
-async fn a_decision_that_one_partition_holds_up_after_a_restart_says_so() {
+async fn partition_that_blocks_a_commit_after_restart_is_reported() {
     if skipped_on_kafka() {
         return;
     }
-    let held = Held::start("one", &["one-a", "one-b"]).await;
+    let held = HeldMarkers::start("one", &["one-a", "one-b"]).await;
     let mut client = connect(&held.0, "one").await;
-    let session = begin(&mut client, "one").await;
+    let session = new_session(&mut client, "one").await;
     let both = [("one-a", &[0][..]), ("one-b", &[0][..])];
     assert_eq!(add(&mut client, "one", session, &both, 3).await, [0, 0]);
     for topic in ["one-a", "one-b"] {
@@ -188,19 +191,19 @@ async fn a_decision_that_one_partition_holds_up_after_a_restart_says_so() {
     });
     let mut client = connect(&held.0, "one").await;
     let why = "Failed to complete the transaction: partition one-a-0 has no known leader.";
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
-    let mut told = (0, String::new());
+    let mut ticker = tokio::time::interval(Duration::from_millis(50));
+    let mut observed = (0, String::new());
     for _ in 0..1200 {
-        pace.tick().await;
-        told = (
-            latest(&mut client, "one-b", 1).await,
+        ticker.tick().await;
+        observed = (
+            latest_offset(&mut client, "one-b", 1).await,
             held.0.admin("/api/v1/transactions/one").body,
         );
-        if told.0 == 2 && told.1.contains(why) {
+        if observed.0 == 2 && observed.1.contains(why) {
             break;
         }
     }
-    assert!(told.0 == 2 && told.1.contains(why), "{told:?}");
+    assert!(observed.0 == 2 && observed.1.contains(why), "{observed:?}");
     let pass = held.0.admin_call("POST", "/api/v1/reconcile/run", "{}").1;
     assert!(
         pass.contains("\"reason\":\"partition one-a-0 has no known leader"),

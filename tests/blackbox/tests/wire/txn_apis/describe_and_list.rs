@@ -6,14 +6,14 @@ use std::time::Duration;
 use blackbox::raw::RawClient;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse, ProducerId};
 
-use super::{add, begin, connect, describe, partitions_of};
+use super::{add, connect, describe, new_session, partitions_of};
 use crate::kit::{Target, skipped_on_kafka, text};
 
 /// A producer ID that no broker will ever allocate.
-const NOBODY: i64 = i64::MAX - 1;
+const UNUSED_PRODUCER_ID: i64 = i64::MAX - 1;
 
 #[tokio::test]
-async fn t65_what_is_not_there() {
+async fn describe_rejects_unknown_and_empty_ids() {
     let target = Target::shared();
     let mut client = connect(&target, "t65").await;
     let unknown = describe(&mut client, "t65-none").await;
@@ -29,11 +29,11 @@ async fn an_open_transaction_is_described() {
     let target = Target::shared();
     target.with_topic("described", 3).await;
     let mut client = connect(&target, "described").await;
-    let (pid, epoch) = begin(&mut client, "described").await;
+    let (pid, epoch) = new_session(&mut client, "described").await;
     let before = crate::kit::now_ms();
-    let of = [("described", &[2, 0][..])];
+    let to_add = [("described", &[2, 0][..])];
     assert_eq!(
-        add(&mut client, "described", (pid, epoch), &of, 3).await,
+        add(&mut client, "described", (pid, epoch), &to_add, 3).await,
         [0, 0]
     );
     let open = describe(&mut client, "described").await;
@@ -57,9 +57,9 @@ async fn list(
 }
 
 /// The state of each listed transactional ID that starts with the prefix.
-fn listed(answer: &ListTransactionsResponse, of: &str) -> BTreeMap<String, String> {
-    assert_eq!(answer.error_code, 0);
-    let states = answer.transaction_states.iter();
+fn listed(response: &ListTransactionsResponse, prefix: &str) -> BTreeMap<String, String> {
+    assert_eq!(response.error_code, 0);
+    let states = response.transaction_states.iter();
     states
         .map(|one| {
             (
@@ -67,23 +67,24 @@ fn listed(answer: &ListTransactionsResponse, of: &str) -> BTreeMap<String, Strin
                 one.transaction_state.to_string(),
             )
         })
-        .filter(|(id, _)| id.starts_with(of))
+        .filter(|(id, _)| id.starts_with(prefix))
         .collect()
 }
 
 #[tokio::test]
-async fn t64_ids_are_listed_by_filters() {
+async fn list_transactions_applies_its_filters() {
     let target = Target::shared();
     target.with_topic("t64", 1).await;
     let mut client = connect(&target, "t64-app").await;
-    begin(&mut client, "t64-app").await;
-    let open = begin(&mut client, "t64-app-1").await;
-    let of = [("t64", &[0][..])];
-    assert_eq!(add(&mut client, "t64-app-1", open, &of, 3).await, [0]);
+    new_session(&mut client, "t64-app").await;
+    let open = new_session(&mut client, "t64-app-1").await;
+    let to_add = [("t64", &[0][..])];
+    assert_eq!(add(&mut client, "t64-app-1", open, &to_add, 3).await, [0]);
     let both = [("t64-app", "Empty"), ("t64-app-1", "Ongoing")];
-    let expect = |of: &[(&str, &str)]| -> BTreeMap<String, String> {
-        let of = of.iter();
-        of.map(|(id, state)| ((*id).to_owned(), (*state).to_owned()))
+    let expect = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
+        let pairs = pairs.iter();
+        pairs
+            .map(|(id, state)| ((*id).to_owned(), (*state).to_owned()))
             .collect()
     };
     for version in 0..=2 {
@@ -97,7 +98,7 @@ async fn t64_ids_are_listed_by_filters() {
         let request = ListTransactionsRequest::default().with_state_filters(vec![text("Gone")]);
         let none = list(&mut client, &request, version).await;
         assert_eq!(none.transaction_states.len(), 0);
-        let producers = vec![ProducerId(open.0), ProducerId(NOBODY)];
+        let producers = vec![ProducerId(open.0), ProducerId(UNUSED_PRODUCER_ID)];
         let request = ListTransactionsRequest::default().with_producer_id_filters(producers);
         let by_id = list(&mut client, &request, version).await;
         assert_eq!(listed(&by_id, ""), expect(&both[1..]), "v{version}");
@@ -119,28 +120,28 @@ async fn t64_ids_are_listed_by_filters() {
         let pattern = text(pattern);
         let request =
             ListTransactionsRequest::default().with_transactional_id_pattern(Some(pattern.clone()));
-        let answer = list(&mut client, &request, 2).await;
-        assert_eq!(listed(&answer, "t64"), expect(ids), "{pattern}");
+        let response = list(&mut client, &request, 2).await;
+        assert_eq!(listed(&response, "t64"), expect(ids), "{pattern}");
     }
     let request = ListTransactionsRequest::default().with_transactional_id_pattern(Some(text("(")));
-    let refused = list(&mut client, &request, 2).await;
+    let rejected = list(&mut client, &request, 2).await;
     assert_eq!(
-        (refused.error_code, refused.transaction_states.len()),
+        (rejected.error_code, rejected.transaction_states.len()),
         (128, 0)
     );
 }
 
 #[tokio::test]
-async fn what_changes_nothing_is_not_logged_as_a_change() {
+async fn no_op_admin_request_is_not_logged_as_a_change() {
     if skipped_on_kafka() {
         return;
     }
     let target = Target::start(&[]);
     target.with_topic("dry", 1).await;
     let mut client = connect(&target, "dry").await;
-    let session = begin(&mut client, "dry").await;
-    let of = [("dry", &[0][..])];
-    assert_eq!(add(&mut client, "dry", session, &of, 3).await, [0]);
+    let session = new_session(&mut client, "dry").await;
+    let to_add = [("dry", &[0][..])];
+    assert_eq!(add(&mut client, "dry", session, &to_add, 3).await, [0]);
     for (query, body, status) in [
         ("?dry_run=true", "{}", 200),
         ("", r#"{"reason":"late","txnSeq":99}"#, 412),
@@ -148,16 +149,16 @@ async fn what_changes_nothing_is_not_logged_as_a_change() {
         ("", r#"{"reason":"again"}"#, 409),
     ] {
         let path = format!("/api/v1/transactions/dry/abort{query}");
-        let (found, answer) = target.admin_call("POST", &path, body);
-        assert_eq!(found, status, "{answer}");
+        let (found, response) = target.admin_call("POST", &path, body);
+        assert_eq!(found, status, "{response}");
     }
     let logged = |what: &str| {
         let log = target.gateway(|gateway, _| gateway.log().unwrap());
         log.matches(what).count()
     };
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
+    let mut ticker = tokio::time::interval(Duration::from_millis(20));
     for _ in 0..1500 {
-        pace.tick().await;
+        ticker.tick().await;
         if logged("a request ") >= 4 {
             break;
         }

@@ -10,22 +10,22 @@ use store_adapter::store::{CompactionFilter, LogStore, Op, Retained, Rewrite, St
 use store_adapter::volume::Volume;
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 
-use crate::sift::{BATCHES, every, fill, is_empty};
+use crate::compaction::{BATCHES, fill, is_empty, keep_every};
 use crate::support::{
-    EPOCH, add, files, io, log, open, read_all, store_on, submit_sized, tree, until,
+    EPOCH, add_log, files, io, log, open, read_all, store_on, submit_sized, until, volume_from,
 };
 
 async fn offsets(store: &JournalStore, partition: u32) -> Vec<i64> {
     let left = read_all(store, partition).await.unwrap();
-    let full = left.iter().filter(|batch| !is_empty(batch));
-    full.map(|batch| batch.base_offset).collect()
+    let non_empty = left.iter().filter(|batch| !is_empty(batch));
+    non_empty.map(|batch| batch.base_offset).collect()
 }
 
 /// Removes every batch, but keeps every tenth after a skipped file.
 #[derive(Debug)]
-struct Careful;
+struct GapAwareFilter;
 
-impl CompactionFilter for Careful {
+impl CompactionFilter for GapAwareFilter {
     fn sift(&self, _batch: &StoredBatch) -> Retained {
         Retained::Nothing
     }
@@ -40,11 +40,11 @@ impl CompactionFilter for Careful {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_file_is_kept_and_passed_over() {
+async fn compaction_keeps_and_skips_a_corrupt_file() {
     let volume = MemoryVolume::new();
     let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
     fill(&store).await;
-    let hurt = read_all(&store, 1).await.unwrap().swap_remove(20).bytes;
+    let target = read_all(&store, 1).await.unwrap().swap_remove(20).bytes;
     store.close().await.unwrap();
     let mut found = files(&volume).await;
     let second = found
@@ -52,17 +52,17 @@ async fn a_damaged_file_is_kept_and_passed_over() {
         .find(|(path, _)| path.as_str().ends_with("-1.log"));
     let second = second.unwrap();
     // Corrupt a batch of the other log.
-    let at = second.1.windows(hurt.len()).position(|at| at == hurt);
+    let at = second.1.windows(target.len()).position(|at| at == target);
     second.1[at.unwrap() + 100] ^= 1;
     let second = second.clone();
-    let volume = tree(&found).await;
+    let volume = volume_from(&found).await;
     let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
     open(&store, 2).await.unwrap();
     // The first pass detects the corruption; the second already knows of it.
     for _ in 0..2 {
         let rewrite = Rewrite {
-            sieve: Arc::new(Careful),
-            ..every(1, EPOCH, true)
+            sieve: Arc::new(GapAwareFilter),
+            ..keep_every(1, EPOCH, true)
         };
         let done = store.rewrite(rewrite).await.unwrap();
         assert_eq!((done.upto, done.unsifted_upto), (43, Some(26)));
@@ -73,7 +73,7 @@ async fn a_damaged_file_is_kept_and_passed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn compaction_needs_room_only_for_what_is_left() {
+async fn compaction_needs_space_only_for_retained_batches() {
     let volume = MemoryVolume::new();
     let (on, index) = (Arc::new(volume.clone()), Arc::new(MemoryIndex::new()));
     let config = JournalConfig {
@@ -82,16 +82,16 @@ async fn compaction_needs_room_only_for_what_is_left() {
     };
     let store = JournalStore::new(Env::real(), on, index, config);
     open(&store, 1).await.unwrap();
-    add(&store, 0).await;
+    add_log(&store, 0).await;
     for end in 0..BATCHES {
         submit_sized(&store, 0, end, 1, 200_000).await.unwrap();
     }
     let measured = volume.clone();
     let space = io(async move { measured.space().await.unwrap() }).await;
     volume.set_total(space.total - space.free + (3 << 20));
-    let half = store.rewrite(every(2, EPOCH, false)).await.unwrap();
+    let half = store.rewrite(keep_every(2, EPOCH, false)).await.unwrap();
     assert_eq!(half.upto, 0);
-    let quarter = store.rewrite(every(4, EPOCH, false)).await.unwrap();
+    let quarter = store.rewrite(keep_every(4, EPOCH, false)).await.unwrap();
     assert_eq!(quarter.upto, 42);
     let expected: Vec<i64> = (0..42).step_by(4).chain([42, 43]).collect();
     assert_eq!(offsets(&store, 0).await, expected);
@@ -99,9 +99,9 @@ async fn compaction_needs_room_only_for_what_is_left() {
 
 /// Removes every batch, and cancels itself once it has seen offset 20.
 #[derive(Debug, Default)]
-struct Withdrawn(AtomicBool);
+struct CancelledFilter(AtomicBool);
 
-impl CompactionFilter for Withdrawn {
+impl CompactionFilter for CancelledFilter {
     fn sift(&self, batch: &StoredBatch) -> Retained {
         self.0.fetch_or(batch.base_offset == 20, Ordering::SeqCst);
         Retained::Nothing
@@ -113,16 +113,16 @@ impl CompactionFilter for Withdrawn {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sieve_that_is_withdrawn_takes_nothing_more_and_others_go_on() {
+async fn cancelled_filter_stops_without_affecting_other_logs() {
     let store = store_on(&MemoryVolume::new(), &Arc::new(MemoryIndex::new()));
     fill(&store).await;
     let one = Rewrite {
-        sieve: Arc::new(Withdrawn::default()),
-        ..every(1, EPOCH, true)
+        sieve: Arc::new(CancelledFilter::default()),
+        ..keep_every(1, EPOCH, true)
     };
     let other = Rewrite {
         log: log(1),
-        ..every(20, EPOCH, true)
+        ..keep_every(20, EPOCH, true)
     };
     let (one, other) = tokio::join!(store.rewrite(one), store.rewrite(other));
     assert_eq!((one.unwrap().upto, other.unwrap().upto), (13, 43));
@@ -132,9 +132,9 @@ async fn a_sieve_that_is_withdrawn_takes_nothing_more_and_others_go_on() {
 
 /// Fails the first unlink of a journal file.
 #[derive(Debug, Default)]
-struct FirstUnlink(AtomicBool);
+struct FailFirstUnlink(AtomicBool);
 
-impl StepHook for FirstUnlink {
+impl StepHook for FailFirstUnlink {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let unlink = step.op == StepOp::Remove && step.path.as_str().ends_with(".log");
         Box::pin(std::future::ready(
@@ -148,8 +148,8 @@ impl StepHook for FirstUnlink {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unlink_that_failed_is_repeated_though_nothing_else_happens() {
-    let (volume, hook) = (MemoryVolume::new(), Arc::new(FirstUnlink::default()));
+async fn failed_unlink_is_retried_on_an_idle_shard() {
+    let (volume, hook) = (MemoryVolume::new(), Arc::new(FailFirstUnlink::default()));
     let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
     let store = store_on(&mount, &Arc::new(MemoryIndex::new()));
     fill(&store).await;
