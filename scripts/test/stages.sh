@@ -63,8 +63,21 @@ is_debian_12_x86() {
     [[ $(uname -m) == x86_64 ]] && grep -qs '^12\.' /etc/debian_version
 }
 
+# run_filtered TARGET ARGUMENT...
+# Fails if a name filter or a --skip pattern matches no test, so that a rename cannot drop tests.
+run_filtered() {
+    local target=$1 names filter
+    shift
+    names=$(run_tests --test "$target" -- --list | sed -n 's/: test$//p') || return
+    for filter in "$@"; do
+        [[ $filter == --* || $names == *"$filter"* ]] ||
+            { echo "no test of $target matches '$filter'" >&2; return 1; }
+    done
+    run_tests --test "$target" -- --test-threads 4 "$@"
+}
+
 wire() {
-    run_tests --test wire -- --test-threads 4 "$@"
+    run_filtered wire "$@"
 }
 
 # The target and arguments of `scripts/test.sh only`.
@@ -255,7 +268,7 @@ stage_install() {
     cargo install --locked --git "file://$PWD" gateway --root "$scratch/git" \
         --target-dir "$scratch/target"
     for binary in "$scratch"/{archive,path,git}/bin/fencepost; do
-        FENCEPOST_BIN=$binary run_tests --test system -- install::
+        FENCEPOST_BIN=$binary run_filtered system install::
     done
     scripts/test/wheel.sh "$scratch"/fencepost-*.whl
     scripts/test/wheel.sh .
