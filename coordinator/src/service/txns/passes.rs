@@ -43,7 +43,8 @@ struct Finishing<'a> {
 impl<'a> Finishing<'a> {
     fn begin(slot: &'a SlotCell, id: &'a str) -> Option<Self> {
         let begun = slot.lock().begin_finish(id);
-        begun.then_some(Self { slot, id })
+        // Built lazily: dropping an unused guard would clear another task's mark.
+        begun.then(|| Self { slot, id })
     }
 }
 

@@ -578,6 +578,34 @@ fn transaction_can_end_in_a_full_slot() {
 }
 
 #[test]
+fn only_one_task_at_a_time_completes_a_transaction() {
+    let site = site(11);
+    let fakes = Arc::new(FakePorts::default());
+    let [id, ..] = ids();
+    let running = TxnBroker::start(&site, &fakes, 1);
+    let begun = running.init(&id).unwrap().unwrap();
+    running.add(&id, begun).unwrap().unwrap();
+    fakes.markers_fail.store(true, Ordering::Relaxed);
+    running.end(&id, begun, true).unwrap().unwrap_err();
+    site.world.advance(Duration::from_secs(20));
+    fakes.markers_hang.store(true, Ordering::Relaxed);
+    let txns = running.txns.clone();
+    let others = site.world.run(async move {
+        let others = async {
+            fakes.markers_hang.store(false, Ordering::Relaxed);
+            fakes.markers_fail.store(false, Ordering::Relaxed);
+            [txns.reconcile(&id).await, txns.reconcile(&id).await]
+        };
+        tokio::select! {
+            biased;
+            _ = txns.reconcile(&id) => panic!("the first task must wait for its markers"),
+            others = others => others,
+        }
+    });
+    assert_eq!(others, Some([Ok(false), Ok(false)]));
+}
+
+#[test]
 fn cancelled_reconcile_leaves_the_decision_to_the_next_pass() {
     let site = site(11);
     let fakes = Arc::new(FakePorts::default());
