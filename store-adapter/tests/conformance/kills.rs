@@ -73,7 +73,7 @@ pub(crate) async fn killed_processes(layout: Layout) {
         stores::close(store).await;
     }
     println!(
-        "12 {}: {compacted} killed behind a compaction and in the next, {total_removed} batches gone",
+        "12 {}: {compacted} killed during a later compaction, {total_removed} batches removed",
         layout.name()
     );
     assert!(compacted > 10 && total_removed > 0, "{compacted}");

@@ -12,8 +12,8 @@ use crate::fsyncs::counter;
 use crate::kit::{
     P, Target, now_ms, on_kafka, partition_responses, produce, produce_request, skipped_on_kafka,
 };
-use crate::passing::wait_until;
 use crate::reading::fetch_batch;
+use crate::zero_copy::wait_until;
 
 /// Frequent cleaner and retention checks. Kafka's first runs after `log.initial.task.delay.ms`.
 pub(crate) const FAST_CLEANER: [(&str, &str); 3] = [

@@ -260,7 +260,7 @@ fn every_difference_is_tested() {
         include_str!("consumer_groups/members.rs"),
         include_str!("consumer_groups/migration.rs"),
         include_str!("consumer_groups/offsets.rs"),
-        include_str!("damage.rs"),
+        include_str!("corruption.rs"),
         include_str!("describe.rs"),
         include_str!("errors.rs"),
         include_str!("frames.rs"),

@@ -135,7 +135,8 @@ async fn kafka_log_dirs_tool_reports_sizes() {
     let mut partitions = directory["partitions"].as_array().unwrap().clone();
     partitions.sort_by_key(|one| one["partition"].as_str().unwrap().to_owned());
     let expected = serde_json::json!([
-        {"partition": "dirs-tool-0", "size": stored_size(&plain(7)), "offsetLag": 0, "isFuture": false},
+        {"partition": "dirs-tool-0", "size": stored_size(&plain(7)), "offsetLag": 0,
+            "isFuture": false},
         {"partition": "dirs-tool-1", "size": 0, "offsetLag": 0, "isFuture": false},
     ]);
     assert_eq!(serde_json::Value::Array(partitions), expected);

@@ -10,8 +10,8 @@ use kafka_protocol::messages::{DescribeGroupsRequest, FetchRequest, JoinGroupReq
 use crate::fsyncs::counter;
 use crate::groups::{connect, group_id};
 use crate::kit::{Target, on_kafka, plain, produce, skipped_on_kafka, text};
-use crate::passing::wait_until;
 use crate::reading::{fetch_request, partitions};
+use crate::zero_copy::wait_until;
 
 /// Bytes of requests in memory, as the gateway counts them.
 fn request_bytes(target: &Target) -> u64 {

@@ -21,8 +21,8 @@ use crate::compaction::{
 };
 use crate::fsyncs::counter;
 use crate::kit::{P, Target, differs, end_offset, now_ms, plain, produce, skipped_on_kafka, text};
-use crate::passing::wait_until;
 use crate::reading::{fetch_batch, fetch_request, partitions};
+use crate::zero_copy::wait_until;
 
 /// Kills the gateway, runs the closure on its data directory, and restarts it.
 fn restart_after(target: &Target, tamper: impl FnOnce(&Path)) {
