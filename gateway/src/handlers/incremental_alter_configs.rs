@@ -7,14 +7,12 @@
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
-use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
-use kafka_protocol::protocol::StrBytes;
 
-use super::shared::config_resource::{self, Change, Rejection};
+use super::shared::config_resource::{self, Change, Rejection, alter_each};
 use super::shared::mirror;
 use crate::broker::Broker;
 use crate::config::topic_config::ConfigOp;
@@ -30,31 +28,13 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: IncrementalAlterConfigsRequest,
 ) -> Staged<ApiResponse> {
-    let (broker, context) = (broker.clone(), context.clone());
-    Staged::Later(Box::pin(async move {
-        let named = request.resources.iter();
-        let named = named.map(|one| (one.resource_type, &one.resource_name));
-        let duplicates = config_resource::duplicates(named);
-        let mut response = IncrementalAlterConfigsResponse::default();
-        for resource in request.resources {
-            let mut result = AlterConfigsResourceResponse::default();
-            result.resource_type = resource.resource_type;
-            result.resource_name = resource.resource_name.clone();
-            result.error_message = None;
-            let outcome =
-                if duplicates.contains(&(resource.resource_type, resource.resource_name.clone())) {
-                    Err(config_resource::duplicate_error())
-                } else {
-                    alter_resource(&broker, &context, &resource, request.validate_only).await
-                };
-            if let Err(rejection) = outcome {
-                result.error_code = rejection.code.code();
-                result.error_message = Some(StrBytes::from_string(rejection.message));
-            }
-            response.responses.push(result);
-        }
-        ApiResponse::IncrementalAlterConfigs(Box::new(response))
-    }))
+    alter_each!(
+        IncrementalAlterConfigs,
+        broker,
+        context,
+        request,
+        alter_resource
+    )
 }
 
 async fn alter_resource(

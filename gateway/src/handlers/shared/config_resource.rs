@@ -196,6 +196,38 @@ async fn alter_topic(
     altered.await.map_err(|error| reject(&error))
 }
 
+/// Handles an AlterConfigs or IncrementalAlterConfigs request: calls `$alter` for each resource
+/// that is not a duplicate. The two APIs have the same fields in different types.
+macro_rules! alter_each {
+    ($api:ident, $broker:ident, $context:ident, $request:ident, $alter:ident) => {{
+        let (broker, context) = ($broker.clone(), $context.clone());
+        Staged::Later(Box::pin(async move {
+            let named = $request.resources.iter();
+            let named = named.map(|one| (one.resource_type, &one.resource_name));
+            let duplicates = config_resource::duplicates(named);
+            let mut response = ApiResponse::$api(Box::default());
+            if let ApiResponse::$api(body) = &mut response {
+                for resource in $request.resources {
+                    let key = (resource.resource_type, resource.resource_name.clone());
+                    let outcome = if duplicates.contains(&key) {
+                        Err(config_resource::duplicate_error())
+                    } else {
+                        $alter(&broker, &context, &resource, $request.validate_only).await
+                    };
+                    let result = body.responses.push_mut(Default::default());
+                    (result.resource_type, result.resource_name) = key;
+                    (result.error_code, result.error_message) = match outcome {
+                        Ok(()) => (0, None),
+                        Err(error) => (error.code.code(), Some(error.message.into())),
+                    };
+                }
+            }
+            response
+        }))
+    }};
+}
+pub(crate) use alter_each;
+
 /// Resources that a request names more than once.
 pub(crate) fn duplicates<'a>(
     resources: impl Iterator<Item = (i8, &'a StrBytes)>,
