@@ -55,6 +55,14 @@ macro_rules! forwarded {
                 _ => return None,
             })
         }
+
+        #[test]
+        fn every_forwarded_api_has_a_failure_response() {
+            for request in [$(ApiRequest::$name(Box::default())),*] {
+                let response = failed(&request, ResponseError::RequestTimedOut, "");
+                assert_eq!(response.key(), request.key());
+            }
+        }
     };
 }
 

@@ -4,9 +4,6 @@
 //! Their futures are named and `Unpin`, because the innermost one is boxed: no layer allocates,
 //! except when an injected fault fires or the ACLs change a response.
 
-#[macro_use]
-mod rejection;
-
 pub mod admit;
 pub(crate) mod authenticate;
 pub(crate) mod authorize;
@@ -14,6 +11,7 @@ pub mod dispatch;
 pub(crate) mod faults;
 pub mod guard_decode;
 pub mod observe;
+mod rejection;
 pub(crate) mod request;
 pub mod rescue;
 pub mod version_gate;

@@ -6,7 +6,6 @@
 
 mod compaction;
 mod copies;
-mod errors;
 mod history;
 mod log_limit;
 mod security;
@@ -317,7 +316,10 @@ impl Metrics {
 
     /// Counts the error codes in `response`.
     pub fn count_errors(&self, response: &ApiResponse) {
-        errors::for_each(response, &mut |code| {
+        response.for_each_error_code(&mut |code| {
+            if code == 0 {
+                return;
+            }
             let labels = [
                 ("api", response.name().to_owned()),
                 ("error", error_name(code)),

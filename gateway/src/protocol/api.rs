@@ -429,21 +429,4 @@ impl ApiResponse {
             *field = reservation;
         }
     }
-
-    /// The field for that share. Only responses that can be large for a small request have one.
-    fn reservation_mut(&mut self) -> Option<&mut ResponseReservation> {
-        match self {
-            Self::Fetch(reply) => Some(&mut reply.room),
-            Self::Metadata(reply) => Some(&mut reply.room),
-            Self::OffsetFetch(reply) => Some(&mut reply.room),
-            Self::DescribeGroups(reply) => Some(&mut reply.room),
-            Self::ListGroups(reply) => Some(&mut reply.room),
-            Self::DescribeConfigs(reply) => Some(&mut reply.room),
-            Self::DescribeLogDirs(reply) => Some(&mut reply.room),
-            Self::ListConfigResources(reply) => Some(&mut reply.room),
-            Self::DescribeProducers(reply) => Some(&mut reply.room),
-            Self::DescribeTopicPartitions(reply) => Some(&mut reply.room),
-            _ => None,
-        }
-    }
 }

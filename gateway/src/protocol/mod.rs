@@ -5,6 +5,7 @@
 pub mod admitted;
 pub mod api;
 pub(crate) mod error_name;
+pub(crate) mod facts;
 pub mod features;
 pub mod import;
 pub(crate) mod re2;

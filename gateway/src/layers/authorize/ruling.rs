@@ -100,9 +100,14 @@ macro_rules! amend {
 
 /// Responds with a default body that is then filled in.
 macro_rules! respond {
-    ($api:ident, |$body:ident| $fill:expr) => {
-        Ruling::Respond(response!($api, |$body| $fill))
-    };
+    ($api:ident, |$body:ident| $fill:expr) => {{
+        use crate::protocol::api::ApiResponse;
+        let mut response = ApiResponse::$api(Box::default());
+        if let ApiResponse::$api($body) = &mut response {
+            $fill;
+        }
+        Ruling::Respond(response)
+    }};
 }
 
 /// Authorizes each item of a request. Denied items are removed from it and get an error entry in

@@ -8,9 +8,9 @@ use kafka_protocol::messages::ApiKey;
 use twox_hash::XxHash64;
 
 use super::subject::{COORDINATED, Subject, TRANSACTIONAL};
-use crate::layers::rejection::REJECTABLE;
 use crate::protocol::api::api_table;
 use crate::protocol::error_name;
+use crate::protocol::facts::is_rejectable;
 
 const MS_MAX: u64 = 60_000;
 
@@ -57,13 +57,16 @@ impl Effect {
         Ok(effect)
     }
 
-    /// The APIs that it can affect; `None` for all.
-    fn apis(self) -> Option<&'static [ApiKey]> {
+    /// Whether it can affect API `key`.
+    fn affects(self, key: i16) -> bool {
+        let is_in = |apis: &[ApiKey]| apis.iter().any(|api| *api as i16 == key);
         match self {
-            Self::Error(_) => Some(REJECTABLE),
-            Self::Fence | Self::Timeout => Some(TRANSACTIONAL),
-            Self::Move(_) => Some(COORDINATED),
-            Self::Disconnect | Self::LoseResponse | Self::Delay(_) => None,
+            Self::Error(_) => is_rejectable(key),
+            Self::Fence | Self::Timeout => is_in(TRANSACTIONAL),
+            Self::Move(_) => is_in(COORDINATED),
+            Self::Disconnect | Self::LoseResponse | Self::Delay(_) => {
+                !is_in(&[ApiKey::ApiVersions])
+            }
         }
     }
 }
@@ -104,10 +107,7 @@ impl Rule {
             return Err(invalid("probability", "must be from 0 to 1"));
         }
         let mut apis = api_table();
-        apis.retain(|api| match effect.apis() {
-            Some(keys) => keys.iter().any(|key| *key as i16 == api.key),
-            None => api.key != ApiKey::ApiVersions as i16,
-        });
+        apis.retain(|api| effect.affects(api.key));
         let is_named = |name: &str| {
             rule.api
                 .as_ref()

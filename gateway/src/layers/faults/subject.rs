@@ -1,6 +1,6 @@
 //! The attributes of a request that fault rules match on.
 
-use kafka_protocol::messages::{ApiKey, TopicName};
+use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
@@ -49,39 +49,14 @@ pub(super) struct Subject<'a> {
 impl<'a> Subject<'a> {
     pub(super) fn of(broker: &'a Broker, decoded: &'a DecodedRequest) -> Self {
         let request = &decoded.request;
-        let transactional_id = match request {
-            ApiRequest::Produce(it) => it.transactional_id.as_ref(),
-            ApiRequest::InitProducerId(it) => it.transactional_id.as_ref(),
-            ApiRequest::AddPartitionsToTxn(it) => Some(&it.v3_and_below_transactional_id),
-            ApiRequest::AddOffsetsToTxn(it) => Some(&it.transactional_id),
-            ApiRequest::TxnOffsetCommit(it) => Some(&it.transactional_id),
-            ApiRequest::EndTxn(it) => Some(&it.transactional_id),
-            _ => None,
-        };
-        let group = match request {
-            ApiRequest::AddOffsetsToTxn(it) => Some(&it.group_id),
-            ApiRequest::TxnOffsetCommit(it) => Some(&it.group_id),
-            ApiRequest::OffsetCommit(it) => Some(&it.group_id),
-            ApiRequest::OffsetFetch(it) => Some(
-                it.groups
-                    .first()
-                    .map_or(&it.group_id, |group| &group.group_id),
-            ),
-            ApiRequest::JoinGroup(it) => Some(&it.group_id),
-            ApiRequest::SyncGroup(it) => Some(&it.group_id),
-            ApiRequest::Heartbeat(it) => Some(&it.group_id),
-            ApiRequest::LeaveGroup(it) => Some(&it.group_id),
-            ApiRequest::ConsumerGroupHeartbeat(it) => Some(&it.group_id),
-            _ => None,
-        };
         Self {
             broker,
             request,
             key: request.key(),
             client_id: decoded.context.client_id.as_deref(),
             software: decoded.context.connection.software.get(),
-            transactional_id: transactional_id.map(|id| id.as_str()),
-            group: group.map(|id| id.as_str()),
+            transactional_id: request.transactional_id().map(|id| id.as_str()),
+            group: request.group().map(|id| id.as_str()),
         }
     }
 
@@ -106,29 +81,12 @@ impl<'a> Subject<'a> {
     }
 
     pub(super) fn names_topic(&self, topic: &str) -> bool {
-        let is = |name: &TopicName| name.as_str() == topic;
         let has_id = |id: Uuid| {
             self.broker
                 .topic_by_id(id)
                 .is_some_and(|it| &*it.name == topic)
         };
-        match self.request {
-            ApiRequest::Produce(it) => it
-                .topic_data
-                .iter()
-                .any(|it| is(&it.name) || has_id(it.topic_id)),
-            ApiRequest::Fetch(it) => it
-                .topics
-                .iter()
-                .any(|it| is(&it.topic) || has_id(it.topic_id)),
-            ApiRequest::ListOffsets(it) => it.topics.iter().any(|it| is(&it.name)),
-            ApiRequest::Metadata(it) => it.topics.iter().flatten().flat_map(|it| &it.name).any(is),
-            ApiRequest::AddPartitionsToTxn(it) => {
-                it.v3_and_below_topics.iter().any(|it| is(&it.name))
-            }
-            ApiRequest::OffsetCommit(it) => it.topics.iter().any(|it| is(&it.name)),
-            ApiRequest::TxnOffsetCommit(it) => it.topics.iter().any(|it| is(&it.name)),
-            _ => false,
-        }
+        self.request
+            .any_topic(&|name, id| name.as_str() == topic || id.is_some_and(has_id))
     }
 }

@@ -12,6 +12,7 @@ use super::wide::Wide;
 use super::{fetch, guard, schema};
 use crate::api_list;
 use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason};
+use crate::protocol::response_budget::ResponseReservation;
 
 /// A response cannot be encoded. This is a broker bug, such as a field that the version lacks.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +51,11 @@ trait Reply {
 
     /// Size of the encoded body in bytes.
     fn body_len(&self, version: i16) -> anyhow::Result<usize>;
+
+    /// The body's share of the response memory budget, if its type can hold one.
+    fn reservation_mut(&mut self) -> Option<&mut ResponseReservation> {
+        None
+    }
 }
 
 impl<T: Encodable + HeaderVersion> Reply for T {
@@ -81,6 +87,10 @@ impl<T: Reply> Reply for Wide<T> {
     fn body_len(&self, version: i16) -> anyhow::Result<usize> {
         self.body.body_len(version)
     }
+
+    fn reservation_mut(&mut self) -> Option<&mut ResponseReservation> {
+        Some(&mut self.room)
+    }
 }
 
 impl Reply for FetchReply {
@@ -92,6 +102,10 @@ impl Reply for FetchReply {
     fn body_len(&self, version: i16) -> anyhow::Result<usize> {
         let segments = fetch::encode(self, version, 0)?;
         Ok(segments.iter().map(Segment::len).sum())
+    }
+
+    fn reservation_mut(&mut self) -> Option<&mut ResponseReservation> {
+        Some(&mut self.room)
     }
 }
 
@@ -122,6 +136,13 @@ macro_rules! define_codec {
                     .map(|request| ApiRequest::$name(Box::new(request)))
                     .map_err(|why| CloseReason::Malformed(format!("failed to decode: {why}"))),)*
                 _ => Err(CloseReason::UnsupportedKey(key)),
+            }
+        }
+
+        impl ApiResponse {
+            /// Only responses that can be large for a small request have a reservation.
+            pub(crate) fn reservation_mut(&mut self) -> Option<&mut ResponseReservation> {
+                match self { $(Self::$name(body) => <$response as Reply>::reservation_mut(body),)* }
             }
         }
 

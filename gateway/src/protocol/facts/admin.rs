@@ -1,0 +1,57 @@
+//! Facts of the admin, inspection and connection setup APIs. Fault rules match none of their
+//! fields, and their authorization rules build their own responses.
+
+use super::{Facts, Table};
+
+/// Row: the API, and the paths to its error codes.
+macro_rules! errors_only {
+    ($($name:ident: $($($field:ident).+),*;)*) => {
+        impl Table {
+            $(pub(super) const $name: super::$name = Facts {
+                errors: codes!($($($field).+),*),
+                transactional_id: |_| None,
+                group: |_| None,
+                any_topic: |_, _| false,
+                reject: None,
+            };)*
+        }
+    };
+}
+
+errors_only! {
+    AlterConfigs: responses.error_code;
+    AlterPartitionReassignments: error_code, responses.partitions.error_code;
+    AlterUserScramCredentials: results.error_code;
+    ApiVersions: error_code;
+    ConsumerGroupDescribe: groups.error_code;
+    CreateAcls: results.error_code;
+    CreatePartitions: results.error_code;
+    CreateTopics: topics.error_code;
+    DeleteAcls: filter_results.error_code;
+    DeleteGroups: results.error_code;
+    DeleteRecords: topics.partitions.error_code;
+    DeleteTopics: responses.error_code;
+    DescribeAcls: error_code;
+    DescribeClientQuotas: ;
+    DescribeCluster: error_code;
+    DescribeConfigs: results.error_code;
+    DescribeGroups: groups.error_code;
+    DescribeLogDirs: error_code, results.error_code;
+    DescribeProducers: topics.partitions.error_code;
+    DescribeQuorum: topics.partitions.error_code;
+    DescribeTopicPartitions: topics.error_code, topics.partitions.error_code;
+    DescribeTransactions: transaction_states.error_code;
+    DescribeUserScramCredentials: results.error_code;
+    ElectLeaders: error_code, replica_election_results.partition_result.error_code;
+    IncrementalAlterConfigs: responses.error_code;
+    ListConfigResources: error_code;
+    ListGroups: error_code;
+    ListPartitionReassignments: error_code;
+    ListTransactions: error_code;
+    OffsetDelete: error_code, topics.partitions.error_code;
+    OffsetForLeaderEpoch: topics.partitions.error_code;
+    SaslAuthenticate: error_code;
+    SaslHandshake: error_code;
+    UpdateFeatures: error_code, results.error_code;
+    WriteTxnMarkers: markers.topics.partitions.error_code;
+}
