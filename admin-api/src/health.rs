@@ -14,7 +14,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 
 use crate::access::Trusted;
-use crate::query::Params;
+use crate::params::Params;
 use crate::{Problem, Views};
 
 /// Replaces a reason for an unauthorized caller.

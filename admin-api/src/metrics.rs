@@ -9,14 +9,14 @@ use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
 
-use crate::data::TopicOffsets;
 use crate::model::{Cluster, LedPartition, Source, age};
-use crate::query::Params;
+use crate::params::Params;
+use crate::queries::stuck::{self, Search};
 use crate::routes::faults;
 use crate::routes::groups::Group;
 use crate::routes::offsets::lag;
 use crate::routes::summary::TxnStats;
-use crate::stuck::{self, Search};
+use crate::views::data::TopicOffsets;
 use crate::{App, Problem};
 
 /// As in Kafka, a transaction is late this long after `transaction.max.timeout.ms`.

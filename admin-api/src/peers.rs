@@ -10,15 +10,15 @@ use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::data::TopicOffsets;
-use crate::explain::CoordinatorState;
 use crate::forward::ForwardedRequest;
+use crate::queries::explain::CoordinatorState;
+use crate::queries::stuck::{self, Search};
 use crate::routes::actions::{self, PassRequest};
 use crate::routes::{
     self, audit, cluster, detail, events, groups, summary, timeline, transactions,
 };
-use crate::stuck::{self, Search};
 use crate::views::Responder;
+use crate::views::data::TopicOffsets;
 use crate::{App, Problem};
 
 /// How long a read waits for another broker before it continues without that broker's part.

@@ -9,7 +9,7 @@ use coordinator::machine::txn::TxnError;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::query::Segments;
+use crate::params::Segments;
 use crate::views::{KafkaCode, NoPartition};
 
 /// An error response, in the problem details format of RFC 9457.

@@ -7,8 +7,8 @@ use maud::{Markup, Render, html};
 
 use super::page_request::{PageRequest, url};
 use super::text::{duration, ranges, truncate};
-use crate::explain::encode_segment;
 use crate::model::{ClientView, SlotGapView, TopicPartitions, age};
+use crate::queries::explain::encode_segment;
 
 /// Characters of an id that a table shows.
 const ID_SHOWN: usize = 120;

@@ -15,8 +15,8 @@ use tower::ServiceExt as _;
 
 use super::Console;
 use crate::audit;
-use crate::explain::encode_segment;
 use crate::forward::OnBehalfOf;
+use crate::queries::explain::encode_segment;
 
 /// An error response of the API.
 #[derive(Debug, Deserialize)]

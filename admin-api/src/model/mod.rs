@@ -10,7 +10,6 @@ mod cluster;
 mod groups;
 mod history;
 mod partitions;
-mod records;
 mod shared;
 mod stuck;
 mod topics;
@@ -24,11 +23,13 @@ use utoipa::ToSchema;
 
 #[allow(clippy::wildcard_imports, reason = "the models share one namespace")]
 pub(crate) use self::{
-    actions::*, cluster::*, groups::*, history::*, partitions::*, records::*, shared::*, stuck::*,
-    topics::*, transactions::*,
+    actions::*, cluster::*, groups::*, history::*, partitions::*, shared::*, stuck::*, topics::*,
+    transactions::*,
 };
-pub use self::{cluster::ConfigEntry, records::Record, topics::LedPartition, topics::Topic};
+pub use self::{cluster::ConfigEntry, topics::LedPartition, topics::Topic};
 use crate::views::TxnViews;
+pub use crate::views::record::Record;
+pub(crate) use crate::views::record::{Payload, RecordList};
 
 /// Where and when the data in a response was read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -19,8 +19,8 @@ use crate::model::{
     AbortOutcome, AbortPlan, MarkedPartition, PassOutcome, Source, Transaction, Unfinished,
     reported_state,
 };
+use crate::params::{Params, Segments};
 use crate::peers::Query;
-use crate::query::{Params, Segments};
 use crate::views::Pass;
 use crate::{App, Problem};
 

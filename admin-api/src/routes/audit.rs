@@ -5,8 +5,8 @@ use axum::http::Uri;
 use axum::response::Response;
 
 use crate::model::{Audit, AuditEntry, Source};
+use crate::params::{Key, Page, Params, page_response};
 use crate::peers::Query;
-use crate::query::{Key, Page, Params, page_response};
 use crate::{App, Problem};
 
 /// List the audit log, newest first.

@@ -6,8 +6,8 @@ use axum::http::Uri;
 
 use super::{ApiResult, faults};
 use crate::model::{BrokerHealth, CheckResult, Cluster, ClusterHealth, Config, Source};
+use crate::params::Params;
 use crate::peers::Query;
-use crate::query::Params;
 use crate::{App, Problem};
 
 /// Get the members of the cluster and the owner of each slot and shard.

@@ -14,8 +14,8 @@ use super::offsets::staged_offsets;
 use crate::model::{
     MissingPartition, PartitionState, Source, StagedGroup, Transaction, TransactionDetail,
 };
+use crate::params::{Params, Segments};
 use crate::peers::Query;
-use crate::query::{Params, Segments};
 use crate::views::TxnViews;
 use crate::{App, Problem};
 

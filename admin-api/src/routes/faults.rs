@@ -12,7 +12,7 @@ use super::ApiResult;
 use crate::audit::{self, AuditedRequest, Effect};
 use crate::body::{Body, validate_reason};
 use crate::model::{FaultList, Source};
-use crate::query::{Params, Segments};
+use crate::params::{Params, Segments};
 use crate::views::HoldView;
 use crate::{App, Fault, FaultError, FaultRule, Faults, Problem};
 

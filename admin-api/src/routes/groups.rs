@@ -16,12 +16,12 @@ use serde::{Deserialize, Serialize};
 
 use super::ApiResult;
 use super::offsets::lag;
-use crate::data::TopicOffsets;
 use crate::model::{
     GroupDetail, GroupList, GroupMember, GroupSummary, LedPartition, Source, TopicPartitions,
 };
+use crate::params::{Key, Page, Params, Segments, page_response};
 use crate::peers::Query;
-use crate::query::{Key, Page, Params, Segments, page_response};
+use crate::views::data::TopicOffsets;
 use crate::{App, Problem};
 
 const FILTERS: [&str; 4] = ["id_contains", "topic", "page_size", "page_token"];

@@ -25,7 +25,7 @@ use utoipa::openapi::{Content, Info, License, OpenApi, Ref, ResponseBuilder};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use crate::query::Params;
+use crate::params::Params;
 use crate::{App, Problem};
 
 /// Builds the router and its OpenAPI document.

@@ -7,7 +7,7 @@ use coordinator::machine::group::offsets::{OffsetTable, StagedTxn};
 
 use super::detail::remote_states;
 use crate::model::{GroupOffset, GroupOffsets, PendingOffset, PendingTxn, Source};
-use crate::query::{Key, Page, Params, Segments, page_response};
+use crate::params::{Key, Page, Params, Segments, page_response};
 use crate::{App, Problem};
 
 /// Maximum transactions per group whose staged offsets are examined.

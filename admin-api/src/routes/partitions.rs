@@ -6,10 +6,10 @@ use axum::response::Response;
 use axum::{Extension, Json};
 
 use super::ApiResult;
-use crate::explain::explain;
 use crate::forward::HidesContents;
 use crate::model::{AbortedList, AbortedRange, LsoView, Producer, Producers, RecordList, Source};
-use crate::query::{Key, Page, Params, Segments, page_response};
+use crate::params::{Key, Page, Params, Segments, page_response};
+use crate::queries::explain::explain;
 use crate::{App, Problem};
 
 const RECORDS_DEFAULT: usize = 50;

@@ -9,7 +9,7 @@ use coordinator::volume::format::FencesFile;
 
 use super::ApiResult;
 use crate::model::{FenceFile, Fences, IdBlock, MarkerEntry, MarkerQueue, ProducerIds, Source};
-use crate::query::{Key, Page, Params, page_response};
+use crate::params::{Key, Page, Params, page_response};
 use crate::{App, Problem};
 
 /// List the markers and offset decisions that coordinators have queued for other brokers.

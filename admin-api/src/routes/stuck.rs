@@ -9,10 +9,10 @@ use utoipa::ToSchema;
 use super::ApiResult;
 use crate::audit::{AuditedRequest, Effect};
 use crate::body::{Body, validate_reason};
-use crate::explain::explain;
 use crate::model::{Findings, HangingAbort};
-use crate::query::{Params, Segments};
-use crate::stuck::{Search, find};
+use crate::params::{Params, Segments};
+use crate::queries::explain::explain;
+use crate::queries::stuck::{Search, find};
 use crate::{App, Problem};
 
 /// Healthy transactions hold partitions back too, but briefly.

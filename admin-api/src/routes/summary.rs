@@ -13,8 +13,8 @@ use crate::App;
 use crate::model::{
     Outcomes, SlotGapView, Source, Summary, Transaction, is_active, reported_state,
 };
+use crate::params::Params;
 use crate::peers::Query;
-use crate::query::Params;
 
 const INTERVAL_MS: i64 = 5_000;
 const INTERVALS: i64 = 60;

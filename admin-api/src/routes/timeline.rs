@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::ApiResult;
 use super::detail::find;
 use crate::model::{HistoryEntry, Lane, Source, Timeline, is_active};
+use crate::params::{Params, Segments};
 use crate::peers::Query;
-use crate::query::{Params, Segments};
 use crate::{App, Problem};
 
 /// Maximum lanes for partitions, and separately for groups.

@@ -4,9 +4,9 @@ use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
 
-use crate::data::TopicOffsets;
 use crate::model::{LedPartition, Source, Topic, TopicDetail, TopicList, TopicSummary};
-use crate::query::{Key, Page, Params, Segments, page_response};
+use crate::params::{Key, Page, Params, Segments, page_response};
+use crate::views::data::TopicOffsets;
 use crate::{App, Problem};
 
 fn summary(topic: Topic, offsets: &TopicOffsets) -> TopicSummary {

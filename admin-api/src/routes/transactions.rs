@@ -13,8 +13,8 @@ use crate::model::{
     History, HistoryEntry, SlotGapView, Source, Transaction, TransactionList, dedup_transitions,
     is_active, reported_state,
 };
+use crate::params::{Key, Page, PageParams, Params, Segments, page_response};
 use crate::peers::Query;
-use crate::query::{Key, Page, PageParams, Params, Segments, page_response};
 use crate::views::{IdPattern, TxnViews};
 use crate::{App, Problem};
 
@@ -325,7 +325,7 @@ pub(crate) async fn history(
     let params = Params::read(&uri, &["since", "limit", "page_token"])?;
     let since: i64 = params.number("since")?.unwrap_or(i64::MIN);
     let limit = params.number("limit")?.unwrap_or(HISTORY_LIMIT);
-    if !(1..=crate::query::PAGE_SIZE_MAX).contains(&limit) {
+    if !(1..=crate::params::PAGE_SIZE_MAX).contains(&limit) {
         return Err(Problem::invalid("limit", "must be between 1 and 1000"));
     }
     let before = params.after("history")?;

@@ -11,8 +11,8 @@ use crate::console::components::{
 use crate::console::layout::{GROUPS, Page, show};
 use crate::console::page_request::PageRequest;
 use crate::console::text::{counted, number, or_dash};
-use crate::explain::encode_segment;
 use crate::model::{GroupDetail, GroupList, GroupOffsets};
+use crate::queries::explain::encode_segment;
 
 const ROWS_SHOWN: usize = 100;
 

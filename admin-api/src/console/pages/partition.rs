@@ -13,8 +13,8 @@ use crate::console::components::{
 use crate::console::layout::{Page, TOPICS, show};
 use crate::console::page_request::{PageError, PageRequest, url};
 use crate::console::text::{counted, number, or_dash};
-use crate::explain::encode_segment;
 use crate::model::{AbortedList, LsoView, Producers, TopicDetail};
+use crate::queries::explain::encode_segment;
 
 const OPEN_SHOWN: usize = 20;
 

@@ -12,8 +12,8 @@ use crate::console::components::{
 use crate::console::layout::{Page, TOPICS, TRANSACTIONS, show};
 use crate::console::page_request::{PageRequest, url};
 use crate::console::text::{counted, number};
-use crate::explain::encode_segment;
 use crate::model::{GroupList, LedPartition, Topic, TopicDetail, TopicList};
+use crate::queries::explain::encode_segment;
 
 pub(crate) async fn list(request: PageRequest) -> Response {
     let page = async {

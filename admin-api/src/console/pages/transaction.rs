@@ -12,8 +12,8 @@ use crate::console::components::{
 use crate::console::layout::{Page, TRANSACTIONS, show};
 use crate::console::page_request::{PageError, PageRequest, optional, url};
 use crate::console::text::{number, or_dash};
-use crate::explain::encode_segment;
 use crate::model::{History, Timeline, TransactionDetail};
+use crate::queries::explain::encode_segment;
 
 const PARTITIONS_SHOWN: usize = 100;
 const JSON_LINES_SHOWN: usize = 500;

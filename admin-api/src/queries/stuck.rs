@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::explain::{CoordinatorState, OpenTxnState, PartitionSnapshot};
 use crate::model::{
     Age, Finding, Findings, HeldGroup, HeldPartition, SlotGapView, Source, Transaction, age,
     is_active, reported_state,
 };
 use crate::peers::Query;
-use crate::remedy::{Target, counted, describe_producer, describe_standing, remedies};
+use crate::queries::explain::{CoordinatorState, OpenTxnState, PartitionSnapshot};
+use crate::queries::remedy::{Target, counted, describe_producer, describe_standing, remedies};
 use crate::routes::groups::{self, Group, Reader};
 use crate::{App, Problem};
 

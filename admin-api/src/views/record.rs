@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Source;
+use crate::model::Source;
 
 /// Bytes that are shown of a key or value.
 const PAYLOAD_MAX: usize = 1024;

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::explain::encode_segment;
 use crate::model::{Age, OpenTxn, Remedy};
+use crate::queries::explain::encode_segment;
 
 /// The body template of a request that requires a reason.
 const REASON_BODY: &str = r#"{"reason":"WHY"}"#;

@@ -4,6 +4,9 @@
 //! Methods that return a future may be slow; the others must not block. Methods that scan a lot of
 //! state are called through [`TxnViews::work`], off the admin thread.
 
+pub(crate) mod data;
+pub(crate) mod record;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
@@ -19,8 +22,8 @@ use coordinator::service::txns::SlotGap;
 use coordinator::volume::format::{FencesFile, HistoryLine, IdBlockFile};
 
 use crate::Check;
-pub use crate::data::DataViews;
 pub use crate::model::{ConfigEntry, LedPartition, Record, Topic};
+pub use crate::views::data::DataViews;
 
 // Released names.
 #[doc(hidden)]

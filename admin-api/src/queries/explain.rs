@@ -17,7 +17,7 @@ use crate::model::{
     LsoView, Next, OpenTxn, Remedy, SlotGapView, Source, age, client_of, next_step, reported_state,
 };
 use crate::peers::Query;
-use crate::remedy::{Target, describe_holder, remedies};
+use crate::queries::remedy::{Target, describe_holder, remedies};
 use crate::views::{NoPartition, PartitionView, TxnViews};
 use crate::{App, Problem};
 
