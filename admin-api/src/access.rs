@@ -11,75 +11,32 @@
 //! The probes respond to any client, but only authorized callers see their reasons, which name
 //! topics and files.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{HttpBody as _, to_bytes};
 use axum::extract::{ConnectInfo, Request, State};
+use axum::http::HeaderValue;
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, HOST};
-use axum::http::{HeaderValue, uri::Authority};
+use axum::http::uri::Authority;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use subtle::ConstantTimeEq;
 
+use crate::app::App;
 use crate::audit::Caller;
 use crate::body::BODY_MAX;
+use crate::console;
 use crate::listener::ConnectionState;
+use crate::problem::Problem;
 use crate::session::is_same_origin;
-use crate::tokens::{Grant, Role};
-use crate::{App, Problem, console};
+use crate::tokens::{Grant, Role, Token};
 
 /// How long a request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum concurrent requests, excluding probes. It is below the connection limit, so that an idle
 /// connection can always be evicted for a new one.
 pub(crate) const IN_FLIGHT_MAX: usize = 32;
-/// Minimum token length in bytes.
-pub const TOKEN_LEN_MIN: usize = 16;
-/// Maximum token length in bytes.
-pub const TOKEN_LEN_MAX: usize = 1024;
-
-/// A bearer token for the admin port.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Token(Arc<str>);
-
-impl fmt::Debug for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Token")
-    }
-}
-
-impl Token {
-    /// Parses a token, trimming whitespace.
-    ///
-    /// # Errors
-    /// If it is shorter than [`TOKEN_LEN_MIN`] or longer than [`TOKEN_LEN_MAX`], or is not
-    /// printable ASCII without spaces.
-    pub fn new(text: &str) -> Result<Self, String> {
-        let text = text.trim();
-        if !(TOKEN_LEN_MIN..=TOKEN_LEN_MAX).contains(&text.len()) {
-            return Err(format!(
-                "the token must be {TOKEN_LEN_MIN} to {TOKEN_LEN_MAX} bytes long, not {}",
-                text.len()
-            ));
-        }
-        if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err("the token must be printable ASCII without spaces".to_owned());
-        }
-        Ok(Self(text.into()))
-    }
-
-    /// Whether `shown` equals the token. The time taken depends only on the length of `shown`.
-    pub(crate) fn matches(&self, presented: &str) -> bool {
-        // `ct_eq` returns early on slices of different lengths, which would reveal the token's
-        // length. Repeat or truncate the token to the length of `shown` first.
-        let resized: Vec<u8> = self.0.bytes().cycle().take(presented.len()).collect();
-        let same_length = self.0.len().ct_eq(&presented.len());
-        (same_length & resized.ct_eq(presented.as_bytes())).into()
-    }
-}
 
 /// Whether the caller may see the reasons in health responses.
 #[derive(Debug, Clone, Copy)]
@@ -242,19 +199,4 @@ fn reject_foreign_host(request: &Request) -> Option<Problem> {
             "without --admin-token-file, the Host header must be localhost or a loopback address",
         )
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_exact_token_matches() {
-        let text = "0123456789abcdef";
-        let token = Token::new(text).unwrap();
-        assert!(token.matches(text));
-        for wrong in ["", &text[..15], &text.repeat(2), "0123456789abcdeF"] {
-            assert!(!token.matches(wrong), "{wrong:?}");
-        }
-    }
 }

@@ -11,7 +11,6 @@ use axum::serve::IncomingStream;
 use coordinator::volume::format::rfc3339;
 use parking_lot::Mutex;
 
-use crate::forward::OnBehalfOf;
 use crate::listener::{BoundedListener, ConnectionState};
 use crate::model::AuditEntry;
 
@@ -33,6 +32,10 @@ impl Connected<IncomingStream<'_, BoundedListener>> for Caller {
         }
     }
 }
+
+/// The address of the client of a forwarded request.
+#[derive(Debug, Clone)]
+pub(crate) struct OnBehalfOf(pub(crate) Option<String>);
 
 /// The client's address, if known. For a forwarded request, that of the original client.
 pub(crate) fn caller(parts: &Parts) -> Option<String> {

@@ -5,7 +5,8 @@ use axum::extract::{FromRequest, Request};
 use axum::http::header::CONTENT_TYPE;
 use serde::de::DeserializeOwned;
 
-use crate::{Problem, audit};
+use crate::audit;
+use crate::problem::Problem;
 
 /// Maximum body size in bytes.
 pub(crate) const BODY_MAX: usize = 64 << 10;

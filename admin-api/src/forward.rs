@@ -4,54 +4,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::body::{Body, to_bytes};
+use axum::RequestExt as _;
+use axum::body::to_bytes;
 use axum::extract::{Path, Request, State};
 use axum::http::header::{CONTENT_TYPE, IF_MATCH};
-use axum::http::{HeaderMap, HeaderName};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use axum::{RequestExt as _, Router};
-use serde::{Deserialize, Serialize};
-use tower::ServiceExt as _;
 
+use crate::app::App;
+use crate::audit;
 use crate::body::BODY_MAX;
-use crate::peers::Query;
+use crate::problem::Problem;
+use crate::queries::forwarded::{ForwardedRequest, ForwardedResponse, copy_headers};
+use crate::queries::remote::Query;
 use crate::views::Responder;
-use crate::{App, Problem, audit};
-
-type Headers = Vec<(String, Vec<u8>)>;
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ForwardedRequest {
-    method: String,
-    uri: String,
-    headers: Headers,
-    body: Vec<u8>,
-    client: Option<String>,
-    #[serde(default)]
-    hides_contents: bool,
-}
-
-/// Marks a request from a broker that hides the contents of records.
-#[derive(Debug, Clone)]
-pub(crate) struct HidesContents;
-
-/// The address of the client of a forwarded request.
-#[derive(Debug, Clone)]
-pub(crate) struct OnBehalfOf(pub(crate) Option<String>);
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ForwardedResponse {
-    status: u16,
-    headers: Headers,
-    body: String,
-}
-
-fn copy_headers(headers: &HeaderMap, is_wanted: impl Fn(&HeaderName) -> bool) -> Headers {
-    let wanted = headers.iter().filter(|(name, _)| is_wanted(name));
-    let pairs = wanted.map(|(name, value)| (name.to_string(), value.as_bytes().to_vec()));
-    pairs.collect()
-}
 
 /// The owner of what the parameters of a path name, if that is another broker.
 fn other_owner(app: &App, path: &BTreeMap<String, String>) -> Option<i32> {
@@ -110,28 +76,4 @@ async fn send(app: &App, owner: i32, request: Request) -> Result<Response, Probl
     }
     let response = response.body(returned.body.into());
     response.map_err(|error| Problem::internal(error.to_string()))
-}
-
-impl ForwardedRequest {
-    /// `None` if the request is malformed.
-    pub(crate) async fn serve(self, routes: Router) -> Option<ForwardedResponse> {
-        let mut request = Request::builder().method(&*self.method).uri(self.uri);
-        for (name, value) in self.headers {
-            request = request.header(name, value);
-        }
-        if self.hides_contents {
-            request = request.extension(HidesContents);
-        }
-        let request = request.extension(OnBehalfOf(self.client));
-        let Ok(response) = routes
-            .oneshot(request.body(Body::from(self.body)).ok()?)
-            .await;
-        let (parts, body) = response.into_parts();
-        let body = to_bytes(body, usize::MAX).await.ok()?;
-        Some(ForwardedResponse {
-            status: parts.status.as_u16(),
-            headers: copy_headers(&parts.headers, |_| true),
-            body: String::from_utf8(body.into()).ok()?,
-        })
-    }
 }

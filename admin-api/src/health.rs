@@ -15,44 +15,14 @@ use axum::response::{IntoResponse, Response};
 
 use crate::access::Trusted;
 use crate::params::Params;
-use crate::{Problem, Views};
+use crate::problem::Problem;
+use crate::views::{Check, Views};
 
 /// Replaces a reason for an unauthorized caller.
 const WITHHELD: &str = "reason withheld from unauthorized callers";
 
 /// The message for an unknown name in `?exclude=`.
 const UNKNOWN_CHECK: &str = "unknown check, ignored";
-
-/// A readiness check and its result.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Check {
-    /// Its name, for `?exclude=`.
-    pub name: &'static str,
-    /// Why the check failed; `None` if it passed.
-    pub failed: Option<String>,
-    /// A problem that does not affect readiness, if any.
-    pub degraded: Option<String>,
-}
-
-impl Check {
-    /// A check that passes if `result` is `Ok`.
-    pub fn new(name: &'static str, result: Result<(), String>) -> Self {
-        Self {
-            name,
-            failed: result.err(),
-            degraded: None,
-        }
-    }
-
-    /// A check that passes, but may report degradation.
-    pub fn degraded(name: &'static str, degraded: Option<String>) -> Self {
-        Self {
-            name,
-            failed: None,
-            degraded,
-        }
-    }
-}
 
 pub(crate) async fn livez(
     State(views): State<Arc<dyn Views>>,

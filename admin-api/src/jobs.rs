@@ -3,7 +3,8 @@
 
 use tokio::sync::oneshot;
 
-use crate::{App, Problem};
+use crate::app::App;
+use crate::problem::Problem;
 
 impl App {
     /// Runs a slow job off the admin thread, one job at a time. A job is skipped if its request was

@@ -4,8 +4,35 @@
 //! caller must either bind it to loopback or configure a token. Errors are
 //! `application/problem+json` (RFC 9457). The routes of `/api/v1` and their OpenAPI document come
 //! from one list (`routes`).
+//!
+//! Each module imports only from those below it in this table; a test enforces that.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `peers` | responses to the queries of other brokers |
+//! | `forward` | the layer that sends a request to the broker that owns its subject |
+//! | `health` | `/livez` and `/readyz` |
+//! | `access` | authentication, the concurrency limit and the request timeout |
+//! | `console` | the web console |
+//! | `routes` | the handlers of the JSON API, and its OpenAPI document |
+//! | `metrics` | `/metrics` |
+//! | `queries` | reads and passes, on this broker and on the others |
+//! | `jobs` | work that runs outside a request's future |
+//! | `app` | the state that all handlers share |
+//! | `session` | browser sessions |
+//! | `tokens` | bearer tokens and their roles |
+//! | `body` | JSON request bodies |
+//! | `params` | path and query parameters, and pagination |
+//! | `audit` | the audit log |
+//! | `listener` | connection limits and timeouts |
+//! | `tls` | TLS connections |
+//! | `model` | JSON response bodies |
+//! | [`views`] | the traits that the broker implements, and the data that they return |
+//! | `fault` | fault injection rules |
+//! | `problem` | error responses |
 
 mod access;
+mod app;
 mod audit;
 mod body;
 mod console;
@@ -32,24 +59,22 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::FromRef;
 use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 use tokio::sync::Semaphore;
 
-pub use access::{TOKEN_LEN_MAX, TOKEN_LEN_MIN, Token};
 pub use fault::{Fault, FaultError, FaultRule, Faults};
-pub use health::Check;
 pub use listener::Sleep;
 pub use problem::Problem;
 pub use routes::document;
 pub use tls::CurrentTls;
-pub use tokens::Tokens;
-pub use views::{TxnViews, Views};
+pub use tokens::{TOKEN_LEN_MAX, TOKEN_LEN_MIN, Token, Tokens};
+pub use views::{Check, TxnViews, Views};
 
-use audit::{AuditLog, Caller};
+use app::App;
+use audit::Caller;
 use listener::BoundedListener;
-use tokens::InvalidTokenLog;
+use params::Segments;
 
 /// The dependencies and settings of the admin server.
 #[derive(Clone)]
@@ -70,31 +95,6 @@ impl std::fmt::Debug for Parts {
             .field("token", &self.token)
             .field("faults", &self.faults)
             .finish_non_exhaustive()
-    }
-}
-
-/// The state that all handlers share.
-#[derive(Clone)]
-pub(crate) struct App {
-    views: Arc<dyn Views>,
-    txns: Arc<dyn TxnViews>,
-    tokens: Option<Tokens>,
-    /// There is no token, but record contents and actions need one.
-    is_restricted: bool,
-    invalid_bearer_log: Arc<InvalidTokenLog>,
-    invalid_sign_in_log: Arc<InvalidTokenLog>,
-    faults: bool,
-    audit: Arc<AuditLog>,
-    /// Permits for concurrent requests.
-    request_permits: Arc<Semaphore>,
-    /// Permits for open event streams.
-    stream_permits: Arc<Semaphore>,
-    sessions: Arc<session::Sessions>,
-}
-
-impl FromRef<App> for Arc<dyn Views> {
-    fn from_ref(app: &App) -> Self {
-        Arc::clone(&app.views)
     }
 }
 
@@ -123,7 +123,7 @@ fn routes_with(parts: Parts, options: &Options) -> Router {
     let api = routes::router().route_layer(from_fn_with_state(forwarding, forward::to_owner));
     console::router(&app, api.clone().with_state(app.clone()))
         .merge(api)
-        .route("/problems/{kind}", get(problem::kind))
+        .route("/problems/{kind}", get(problem_type))
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz))
         .route("/metrics", get(metrics::metrics))
@@ -131,6 +131,10 @@ fn routes_with(parts: Parts, options: &Options) -> Router {
         .method_not_allowed_fallback(|| async { Problem::method_not_allowed() })
         .layer(from_fn_with_state(app.clone(), access::guard))
         .with_state(app)
+}
+
+async fn problem_type(Segments(kind): Segments<String>) -> Result<String, Problem> {
+    problem::describe(&kind)
 }
 
 /// Serves until `stop` completes, then finishes the requests that have begun.

@@ -15,13 +15,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::serve::Listener;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, oneshot};
 
 use crate::tls::{CurrentTls, Stream};
-use crate::views::BoxFuture;
 
 /// Maximum open connections.
 pub(crate) const CONNECTIONS_MAX: usize = 64;

@@ -9,15 +9,16 @@ use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
 
-use crate::model::{Cluster, LedPartition, Source, age};
+use crate::app::App;
+use crate::model::{Cluster, Source, age};
 use crate::params::Params;
-use crate::queries::stuck::{self, Search};
-use crate::routes::faults;
-use crate::routes::groups::Group;
-use crate::routes::offsets::lag;
-use crate::routes::summary::TxnStats;
-use crate::views::data::TopicOffsets;
-use crate::{App, Problem};
+use crate::problem::Problem;
+use crate::queries::groups::Group;
+use crate::queries::offsets::{TopicOffsets, lag};
+use crate::queries::search::Search;
+use crate::queries::summary::TxnStats;
+use crate::queries::{faults, stuck};
+use crate::views::LedPartition;
 
 /// As in Kafka, a transaction is late this long after `transaction.max.timeout.ms`.
 const LATE_PADDING_MS: i64 = 300_000;

@@ -9,9 +9,6 @@ use coordinator::machine::txn::TxnError;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::params::Segments;
-use crate::views::{KafkaCode, NoPartition};
-
 /// An error response, in the problem details format of RFC 9457.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -113,8 +110,8 @@ fn slug(title: &str) -> String {
     title.to_ascii_lowercase().replace(' ', "-")
 }
 
-/// Serves the explanation of a problem type.
-pub(crate) async fn kind(Segments(kind): Segments<String>) -> Result<String, Problem> {
+/// The explanation of a problem type.
+pub(crate) fn describe(kind: &str) -> Result<String, Problem> {
     let found = KINDS.iter().find(|(title, _)| slug(title) == kind);
     let (title, text) = found.ok_or_else(|| Problem::no_such("unknown problem type"))?;
     Ok(format!("{title}\n\n{text}\n"))
@@ -317,3 +314,30 @@ impl IntoResponse for Problem {
         }
     }
 }
+
+/// A Kafka error code with its name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KafkaCode {
+    /// The number.
+    pub code: i16,
+    /// Its name in Kafka's table.
+    pub name: String,
+    /// Whether a client may retry.
+    pub retriable: bool,
+}
+
+/// Why a partition cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NoPartition {
+    /// The topic does not exist, or its name is invalid.
+    UnknownTopic,
+    /// The topic has no partition of that number.
+    UnknownPartition,
+    /// The topic's files are corrupt.
+    Damaged,
+    /// Its storage is unavailable, for this reason.
+    Unavailable(String),
+}
+
+/// The result of an API handler.
+pub(crate) type ApiResult<T> = Result<Json<T>, Problem>;

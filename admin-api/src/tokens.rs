@@ -1,15 +1,61 @@
 //! The currently valid tokens, and the rate-limited log of attempts with invalid ones.
 
+use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
+use subtle::ConstantTimeEq;
 use tokio_util::sync::CancellationToken;
-
-use crate::Token;
 
 const LOG_WINDOW_MS: i64 = 10_000;
 /// Log lines in one window.
 const LOG_LINES: u64 = 20;
+
+/// Minimum token length in bytes.
+pub const TOKEN_LEN_MIN: usize = 16;
+
+/// Maximum token length in bytes.
+pub const TOKEN_LEN_MAX: usize = 1024;
+
+/// A bearer token for the admin port.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Token(Arc<str>);
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Token")
+    }
+}
+
+impl Token {
+    /// Parses a token, trimming whitespace.
+    ///
+    /// # Errors
+    /// If it is shorter than [`TOKEN_LEN_MIN`] or longer than [`TOKEN_LEN_MAX`], or is not
+    /// printable ASCII without spaces.
+    pub fn new(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        if !(TOKEN_LEN_MIN..=TOKEN_LEN_MAX).contains(&text.len()) {
+            return Err(format!(
+                "the token must be {TOKEN_LEN_MIN} to {TOKEN_LEN_MAX} bytes long, not {}",
+                text.len()
+            ));
+        }
+        if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err("the token must be printable ASCII without spaces".to_owned());
+        }
+        Ok(Self(text.into()))
+    }
+
+    /// Whether `shown` equals the token. The time taken depends only on the length of `shown`.
+    pub(crate) fn matches(&self, presented: &str) -> bool {
+        // `ct_eq` returns early on slices of different lengths, which would reveal the token's
+        // length. Repeat or truncate the token to the length of `shown` first.
+        let resized: Vec<u8> = self.0.bytes().cycle().take(presented.len()).collect();
+        let same_length = self.0.len().ct_eq(&presented.len());
+        (same_length & resized.ct_eq(presented.as_bytes())).into()
+    }
+}
 
 /// The kind of token that a caller presented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,5 +158,15 @@ mod tests {
         let log = InvalidTokenLog::default();
         let counts = [0, 9_999, 10_000, 10_001].map(|now_ms| log.count(now_ms));
         assert_eq!(counts, [1, 2, 1, 2]);
+    }
+
+    #[test]
+    fn only_the_exact_token_matches() {
+        let text = "0123456789abcdef";
+        let token = Token::new(text).unwrap();
+        assert!(token.matches(text));
+        for wrong in ["", &text[..15], &text.repeat(2), "0123456789abcdeF"] {
+            assert!(!token.matches(wrong), "{wrong:?}");
+        }
     }
 }

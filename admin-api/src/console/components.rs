@@ -8,7 +8,7 @@ use maud::{Markup, Render, html};
 use super::page_request::{PageRequest, url};
 use super::text::{duration, ranges, truncate};
 use crate::model::{ClientView, SlotGapView, TopicPartitions, age};
-use crate::queries::explain::encode_segment;
+use crate::params::encode_segment;
 
 /// Characters of an id that a table shows.
 const ID_SHOWN: usize = 120;
@@ -152,7 +152,9 @@ pub(super) fn card(title: &str, body: &Markup) -> Markup {
 
 /// A row of labelled values.
 pub(super) fn labeled_values(class: &str, labeled_values: &[(&str, &dyn Render)]) -> Markup {
-    html! { dl.(class) { @for (name, value) in labeled_values { div { dt { (name) } dd { (value) } } } } }
+    html! {
+        dl.(class) { @for (name, value) in labeled_values { div { dt { (name) } dd { (value) } } } }
+    }
 }
 
 /// A table that scrolls sideways on a narrow screen. A heading that starts with `#` marks a column

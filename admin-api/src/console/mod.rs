@@ -15,7 +15,8 @@ use axum::http::header::{ACCEPT, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::response::Redirect;
 use axum::routing::{get, post};
 
-use crate::App;
+use crate::app::App;
+use page_request::Console;
 use pages::{
     abort, cluster, groups, overview, partition, stuck, topics, transaction, transactions,
 };
@@ -37,12 +38,6 @@ const ASSETS: [(&str, &str, &str); 3] = [
         include_str!("assets/icon.svg"),
     ),
 ];
-
-#[derive(Clone)]
-pub(crate) struct Console {
-    app: App,
-    api: Router,
-}
 
 pub(crate) fn router(app: &App, api: Router) -> Router<App> {
     let mut router = Router::new();

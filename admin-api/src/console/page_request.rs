@@ -2,21 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use axum::RequestPartsExt as _;
 use axum::body::{Body, to_bytes};
 use axum::extract::{FromRequestParts, Path, Request};
 use axum::http::Method;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
+use axum::{RequestPartsExt as _, Router};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower::ServiceExt as _;
 
-use super::Console;
-use crate::audit;
-use crate::forward::OnBehalfOf;
-use crate::queries::explain::encode_segment;
+use crate::app::App;
+use crate::audit::{self, OnBehalfOf};
+use crate::params::encode_segment;
+
+/// The state of the console's handlers.
+#[derive(Clone)]
+pub(super) struct Console {
+    pub(super) app: App,
+    pub(super) api: Router,
+}
 
 /// An error response of the API.
 #[derive(Debug, Deserialize)]

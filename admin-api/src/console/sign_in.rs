@@ -8,10 +8,9 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::html;
 use serde::Deserialize;
 
-use super::Console;
 use super::layout::{brand, document};
-use super::page_request::PageRequest;
-use crate::Problem;
+use super::page_request::{Console, PageRequest};
+use crate::problem::Problem;
 
 pub(super) const PATH: &str = "/ui/sign-in";
 pub(crate) const SIGN_OUT_PATH: &str = "/ui/sign-out";

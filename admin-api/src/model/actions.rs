@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{OpenTxn, Source, Transaction};
-use crate::Fault;
+use crate::fault::Fault;
 
 /// A partition that receives an abort marker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

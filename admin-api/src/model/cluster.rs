@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Source;
-use crate::Fault;
-use crate::views::ClusterViews;
+use crate::fault::Fault;
+use crate::views::{ClusterViews, ConfigEntry};
 
 /// A broker that has registered on the volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -169,27 +169,6 @@ impl ClusterMember {
         let kinds = kinds.into_iter();
         kinds.flat_map(|(kind, numbers)| numbers.iter().map(move |n| format!("{kind}-{n}")))
     }
-}
-
-/// A broker config.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct ConfigEntry {
-    /// Name of the config.
-    pub key: String,
-    /// The value in effect. Absent for secrets and ignored keys.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub value: Option<String>,
-    /// Where the value comes from, such as `default` or a flag.
-    pub origin: String,
-    /// The default value.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub default: Option<String>,
-    /// True for a Kafka config that is set but has no effect.
-    pub ignored: bool,
-    /// What the config does, or why it is ignored.
-    pub description: String,
 }
 
 /// The configuration of the responding broker.

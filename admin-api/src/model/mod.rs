@@ -26,10 +26,7 @@ pub(crate) use self::{
     actions::*, cluster::*, groups::*, history::*, partitions::*, shared::*, stuck::*, topics::*,
     transactions::*,
 };
-pub use self::{cluster::ConfigEntry, topics::LedPartition, topics::Topic};
 use crate::views::TxnViews;
-pub use crate::views::record::Record;
-pub(crate) use crate::views::record::{Payload, RecordList};
 
 /// Where and when the data in a response was read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

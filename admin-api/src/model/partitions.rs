@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{ClientView, Next, SlotGapView, Source};
+use crate::views::Record;
 
 /// A transaction that is open on a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -204,4 +205,26 @@ impl From<&BatchMetadata> for BatchView {
             timestamp_ms: batch.timestamp,
         }
     }
+}
+
+/// Consecutive records of a partition.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RecordList {
+    #[serde(flatten)]
+    pub(crate) source: Source,
+    /// Log start offset.
+    pub(crate) log_start_offset: i64,
+    /// Last stable offset.
+    pub(crate) last_stable_offset: i64,
+    /// High watermark.
+    pub(crate) high_watermark: i64,
+    /// True if `admin.record.contents.enable` is false, or the broker has an authorizer and no
+    /// admin token.
+    pub(crate) contents_hidden: bool,
+    /// The records, ordered by offset.
+    pub(crate) records: Vec<Record>,
+    /// Pass as `offset` to continue. Absent at the end of the readable records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_offset: Option<i64>,
 }

@@ -1,49 +1,10 @@
 //! Topics and the offsets of their partitions.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Source;
-
-/// A topic.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct Topic {
-    /// Topic name.
-    pub name: String,
-    /// Topic id.
-    pub id: String,
-    /// Number of partitions.
-    pub partition_count: i32,
-    /// True if `fencepost mirror` fills the topic, and producers cannot write to it.
-    pub mirror: bool,
-    /// The configs that are set on the topic.
-    pub configs: BTreeMap<String, String>,
-}
-
-/// The offsets of a partition, as reported by its leader.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct LedPartition {
-    /// Partition number.
-    pub partition: i32,
-    /// Id of the leading broker.
-    pub(crate) leader: i32,
-    /// Log start offset.
-    pub log_start_offset: i64,
-    /// `read_committed` consumers can read records before this offset.
-    pub last_stable_offset: i64,
-    /// `read_uncommitted` consumers can read records before this offset.
-    pub high_watermark: i64,
-    /// Time at which the transaction at the last stable offset first wrote, in ms since the Unix
-    /// epoch. For a transaction older than the leader, the time of its latest write.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub held_since_ms: Option<i64>,
-}
+use crate::views::{LedPartition, Topic};
 
 /// A topic with totals over its available partitions.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

@@ -10,33 +10,21 @@ use std::sync::Arc;
 
 use coordinator::machine::txn::{TxnEntry, TxnState};
 use coordinator::volume::format::{Extra, TxnEntryFile, rfc3339};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
+use super::remedy::{Target, describe_holder, remedies};
+use super::remote::Query;
+use crate::app::App;
 use crate::model::{
     LsoView, Next, OpenTxn, Remedy, SlotGapView, Source, age, client_of, next_step, reported_state,
 };
-use crate::peers::Query;
-use crate::queries::remedy::{Target, describe_holder, remedies};
-use crate::views::{NoPartition, PartitionView, TxnViews};
-use crate::{App, Problem};
+use crate::problem::{NoPartition, Problem};
+use crate::views::{PartitionView, TxnViews};
 
 /// Maximum open transactions examined per partition. The rest are only counted.
 const OPEN_MAX: usize = 1000;
 /// Maximum rechecks of partitions that change while they are examined.
 const RECHECKS_MAX: usize = 3;
-
-/// The characters to percent-encode in a path segment: all but the unreserved ones.
-const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
-
-/// Percent-encodes `text` as a URL path segment.
-pub(crate) fn encode_segment(text: &str) -> String {
-    utf8_percent_encode(text, SEGMENT).collect()
-}
 
 /// A transaction that is open on a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

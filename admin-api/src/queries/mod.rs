@@ -1,5 +1,20 @@
-//! The queries that the routes, the metrics and other brokers share.
+//! The queries that the routes, the metrics and other brokers share. A `local` function returns
+//! this broker's part of a response, and `remote` requests the parts of the other brokers.
 
+pub(crate) mod audit;
+pub(crate) mod detail;
+pub(crate) mod events;
 pub(crate) mod explain;
+pub(crate) mod faults;
+pub(crate) mod forwarded;
+pub(crate) mod groups;
+pub(crate) mod health;
+pub(crate) mod offsets;
+pub(crate) mod passes;
 mod remedy;
+pub(crate) mod remote;
+pub(crate) mod search;
 pub(crate) mod stuck;
+pub(crate) mod summary;
+pub(crate) mod traces;
+pub(crate) mod transactions;

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::model::{Age, OpenTxn, Remedy};
-use crate::queries::explain::encode_segment;
+use crate::params::encode_segment;
 
 /// The body template of a request that requires a reason.
 const REASON_BODY: &str = r#"{"reason":"WHY"}"#;

@@ -8,64 +8,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::explain::{CoordinatorState, OpenTxnState, PartitionSnapshot};
+use super::groups::{self, Group, Reader};
+use super::remedy::{Target, counted, describe_producer, describe_standing, remedies};
+use super::remote::Query;
+use super::search::Search;
+use crate::app::App;
 use crate::model::{
     Age, Finding, Findings, HeldGroup, HeldPartition, SlotGapView, Source, Transaction, age,
     is_active, reported_state,
 };
-use crate::peers::Query;
-use crate::queries::explain::{CoordinatorState, OpenTxnState, PartitionSnapshot};
-use crate::queries::remedy::{Target, counted, describe_producer, describe_standing, remedies};
-use crate::routes::groups::{self, Group, Reader};
-use crate::{App, Problem};
+use crate::problem::Problem;
 
 /// Producers that one broker examines.
 const PRODUCERS_MAX: usize = 1000;
 /// Findings that are listed, and partitions and groups of each.
 const LISTED_MAX: usize = 100;
-
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Search {
-    pub(crate) min_age_ms: i64,
-    pub(crate) only_hanging: bool,
-    pub(crate) transactional_id: Option<String>,
-    pub(crate) topic: Option<String>,
-    pub(crate) partition: Option<i32>,
-    /// If the search names a topic or partition, the producers that have staged an offset for it.
-    pub(crate) stagers: Option<BTreeSet<i64>>,
-}
-
-impl Search {
-    /// The number of wanted partitions in the cluster, and of those that this broker serves.
-    fn count(&self, app: &App) -> (usize, usize) {
-        let (data, mut all, mut served) = (app.txns.data(), 0, 0);
-        for name in data.topic_names() {
-            let count = data.topic(&name).map_or(0, |it| it.partition_count);
-            all += (0..count)
-                .filter(|n| self.matches_partition(&name, *n))
-                .count();
-            let led = data.led(&name).into_iter();
-            served += led
-                .filter(|it| self.matches_partition(&name, it.partition))
-                .count();
-        }
-        (all, served)
-    }
-
-    fn matches_partition(&self, topic: &str, partition: i32) -> bool {
-        self.topic.as_ref().is_none_or(|it| it == topic)
-            && self.partition.is_none_or(|it| it == partition)
-    }
-
-    fn matches_id(&self, id: Option<&str>) -> bool {
-        self.transactional_id.is_none() || self.transactional_id.as_deref() == id
-    }
-
-    fn matches(&self, finding: &Finding) -> bool {
-        finding.age_ms >= self.min_age_ms
-            && (!self.only_hanging || finding.cause == "hanging")
-            && self.matches_id(finding.transactional_id.as_deref())
-    }
-}
 
 /// One broker's findings.
 #[derive(Debug, Serialize, Deserialize)]

@@ -8,21 +8,20 @@ use axum::extract::State;
 use axum::http::header::IF_MATCH;
 use axum::http::{HeaderMap, HeaderValue, Uri};
 use coordinator::machine::txn::{TxnEntry, TxnError, view_of};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::ApiResult;
-use super::detail::{find, partitions_of};
+use crate::app::App;
 use crate::audit::{AuditedRequest, Effect};
 use crate::body::{Body, validate_reason};
 use crate::model::{
-    AbortOutcome, AbortPlan, MarkedPartition, PassOutcome, Source, Transaction, Unfinished,
-    reported_state,
+    AbortOutcome, AbortPlan, MarkedPartition, PassOutcome, Source, Transaction, reported_state,
 };
 use crate::params::{Params, Segments};
-use crate::peers::Query;
-use crate::views::Pass;
-use crate::{App, Problem};
+use crate::problem::{ApiResult, Problem};
+use crate::queries::detail::{find, partitions_of};
+use crate::queries::passes::{PassKind, PassRequest, run_local};
+use crate::queries::remote::Query;
 
 /// The body of an abort request.
 #[derive(Debug, Default, Deserialize, ToSchema)]
@@ -286,21 +285,6 @@ async fn plan(app: &App, entry: &TxnEntry) -> AbortPlan {
     }
 }
 
-/// The pass to run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum PassKind {
-    Reaper,
-    Reconcile,
-}
-
-/// A request to run a pass. Every broker runs it on its own slots.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct PassRequest {
-    which: PassKind,
-    who: Option<String>,
-    reason: Option<String>,
-}
-
 /// Abort all timed-out transactions.
 ///
 /// Runs the reaper, the periodic check for transaction timeouts, immediately.
@@ -371,56 +355,4 @@ async fn run(
     all.done.sort_unstable();
     all.missing_brokers = missing;
     Ok(Json(all))
-}
-
-pub(crate) async fn run_local(app: &App, run: PassRequest) -> Result<PassOutcome, Problem> {
-    let PassRequest { which, who, reason } = run;
-    let action = match which {
-        PassKind::Reaper => "reaper-run",
-        PassKind::Reconcile => "reconcile-run",
-    };
-    let audit = AuditedRequest {
-        who,
-        action,
-        reason,
-        ..AuditedRequest::default()
-    };
-    let task_app = app.clone();
-    let run = async move {
-        let pass = match which {
-            PassKind::Reaper => task_app.txns.reap().await,
-            PassKind::Reconcile => task_app.txns.reconcile().await,
-        };
-        audit_pass(&task_app, audit, pass)
-    };
-    app.run_to_completion(run).await
-}
-
-fn audit_pass(app: &App, audit: AuditedRequest, pass: Pass) -> PassOutcome {
-    let outcome = format!(
-        "{} completed, {} unfinished, {} left for the next pass",
-        pass.done.len(),
-        pass.failed.len(),
-        pass.remaining
-    );
-    let effect = match (pass.done.is_empty(), pass.failed.is_empty()) {
-        (false, _) => Effect::Changed,
-        // A transaction that failed to complete may still have been decided.
-        (true, false) => Effect::Unknown,
-        (true, true) => Effect::Unchanged,
-    };
-    app.audit
-        .record(app.txns.now_ms(), audit, effect, 200, &outcome);
-    let failed = pass.failed.into_iter();
-    let unfinished = failed.map(|(transactional_id, reason)| Unfinished {
-        transactional_id,
-        reason,
-    });
-    PassOutcome {
-        source: Source::owner(&*app.txns),
-        done: pass.done,
-        unfinished: unfinished.collect(),
-        remaining: pass.remaining,
-        missing_brokers: Vec::new(),
-    }
 }

@@ -4,10 +4,11 @@ use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
 
-use crate::model::{Audit, AuditEntry, Source};
-use crate::params::{Key, Page, Params, page_response};
-use crate::peers::Query;
-use crate::{App, Problem};
+use crate::app::App;
+use crate::model::Audit;
+use crate::params::page_response;
+use crate::problem::Problem;
+use crate::queries::audit::merged;
 
 /// List the audit log, newest first.
 ///
@@ -28,55 +29,6 @@ use crate::{App, Problem};
     )
 )]
 pub(crate) async fn audit(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
-    let mut audit = local(&app, &uri)?;
-    let (parts, missing) = app
-        .query_peers::<Audit>(Query::Audit(uri.to_string()))
-        .await;
-    let mut page = page(&uri)?;
-    page.add(audit.entries, audit.next_page_token.is_some(), key);
-    for part in parts {
-        audit.forgotten += part.forgotten;
-        page.add(part.entries, part.next_page_token.is_some(), key);
-    }
-    (audit.entries, audit.next_page_token) = page.take("audit");
-    audit.missing_brokers = missing;
+    let audit = merged(&app, &uri).await?;
     Ok(page_response(&uri, audit.next_page_token.as_ref(), &audit))
-}
-
-/// This broker's part of the log.
-pub(crate) fn local(app: &App, uri: &Uri) -> Result<Audit, Problem> {
-    let mut page = page(uri)?;
-    let is_shared = app.txns.cluster().is_some_and(|it| it.node().is_shared());
-    let forgotten = app.audit.visit(|entry| {
-        let mut entry = entry.clone();
-        entry.broker = is_shared.then(|| app.txns.broker());
-        page.offer(key(&entry), || entry);
-    });
-    let (entries, next_page_token) = page.take("audit");
-    Ok(Audit {
-        source: Source::owner(&*app.txns),
-        entries,
-        forgotten,
-        next_page_token,
-        missing_brokers: Vec::new(),
-    })
-}
-
-fn page(uri: &Uri) -> Result<Page<AuditEntry>, Problem> {
-    let params = Params::read(uri, &["page_size", "page_token"])?;
-    Ok(Page::new(params.page("audit")?))
-}
-
-/// Newest first. Each broker numbers its own entries, so a cluster's are ordered by time.
-fn key(entry: &AuditEntry) -> Key {
-    match entry.broker {
-        Some(broker) => Key(
-            -entry.at_ms,
-            format!("{:020} {broker}", u64::MAX - entry.seq),
-        ),
-        None => Key(
-            i64::try_from(entry.seq).map_or(i64::MIN, |seq| -seq),
-            String::new(),
-        ),
-    }
 }

@@ -4,11 +4,12 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 
-use super::{ApiResult, faults};
-use crate::model::{BrokerHealth, CheckResult, Cluster, ClusterHealth, Config, Source};
+use crate::app::App;
+use crate::model::{Cluster, ClusterHealth, Config, Source};
 use crate::params::Params;
-use crate::peers::Query;
-use crate::{App, Problem};
+use crate::problem::{ApiResult, Problem};
+use crate::queries::health;
+use crate::queries::remote::Query;
 
 /// Get the members of the cluster and the owner of each slot and shard.
 #[utoipa::path(
@@ -27,21 +28,6 @@ pub(crate) async fn cluster(State(app): State<App>, uri: Uri) -> ApiResult<Clust
     Ok(Json(Cluster::of(Source::file(&*app.txns), views)))
 }
 
-pub(crate) fn local_health(app: &App) -> BrokerHealth {
-    let problems = app.views.checks().into_iter().filter_map(|check| {
-        Some(CheckResult {
-            name: check.name.to_owned(),
-            failed: check.failed.is_some(),
-            reason: check.failed.or(check.degraded)?,
-        })
-    });
-    BrokerHealth {
-        broker: app.txns.broker(),
-        problems: problems.collect(),
-        faults: faults::active(app),
-    }
-}
-
 /// Get the failed readiness checks and the active faults of every live broker.
 #[utoipa::path(
     get,
@@ -54,7 +40,7 @@ pub(crate) fn local_health(app: &App) -> BrokerHealth {
 pub(crate) async fn health(State(app): State<App>, uri: Uri) -> ApiResult<ClusterHealth> {
     Params::read(&uri, &[])?;
     let (mut brokers, missing_brokers) = app.query_peers(Query::Health).await;
-    brokers.push(local_health(&app));
+    brokers.push(health::local(&app));
     brokers.sort_by_key(|it| it.broker);
     Ok(Json(ClusterHealth {
         source: Source::owner(&*app.txns),

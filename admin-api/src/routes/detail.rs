@@ -1,48 +1,18 @@
 //! One transactional id, with the state of its transaction on each partition and group.
 
-use std::collections::BTreeMap;
-
 use axum::Json;
 use axum::extract::State;
 use axum::http::header::ETAG;
 use axum::http::{HeaderValue, Uri};
 use axum::response::{IntoResponse, Response};
-use coordinator::machine::txn::{TxnEntry, TxnView, view_of};
+use coordinator::machine::txn::view_of;
 use coordinator::volume::format::{Extra, TxnEntryFile};
 
-use super::offsets::staged_offsets;
-use crate::model::{
-    MissingPartition, PartitionState, Source, StagedGroup, Transaction, TransactionDetail,
-};
+use crate::app::App;
+use crate::model::{Source, Transaction, TransactionDetail};
 use crate::params::{Params, Segments};
-use crate::peers::Query;
-use crate::views::TxnViews;
-use crate::{App, Problem};
-
-/// Maximum partitions examined per transaction.
-const PARTITIONS_SHOWN_MAX: usize = 1000;
-const STAGED_SHOWN_MAX: usize = 100;
-
-type States = (Vec<PartitionState>, Vec<MissingPartition>);
-
-/// Finds a transactional ID, or returns the error response.
-pub(super) fn find(app: &App, id: &str) -> Result<TxnEntry, Problem> {
-    match app.txns.transaction(id) {
-        Ok(Some(entry)) => Ok(entry),
-        Ok(None) => Err(Problem::no_such(format!(
-            "transactional id {id:?} does not exist"
-        ))),
-        Err(error) => {
-            let slot = app.txns.slot_of(id);
-            let detail = format!("coordinator slot {slot}: {error}; see /readyz?verbose");
-            Err(Problem::transaction(
-                error,
-                app.txns.kafka_code(error),
-                detail,
-            ))
-        }
-    }
-}
+use crate::problem::Problem;
+use crate::queries::detail::{find, groups_of, partitions_of};
 
 /// Get a transactional id and the state of its transaction on each partition and group.
 #[utoipa::path(
@@ -83,118 +53,4 @@ pub(crate) async fn one(
         response.headers_mut().insert(ETAG, etag);
     }
     Ok(response)
-}
-
-/// A transaction's staged offsets, according to the coordinators of its groups.
-async fn groups_of(app: &App, txn: &TxnView) -> Vec<StagedGroup> {
-    let groups: Vec<String> = txn.groups.iter().map(ToString::to_string).collect();
-    let mut all = staged(&*app.txns, groups.clone(), txn.pid.0);
-    if all.iter().any(|group| group.offsets.is_none()) {
-        let (parts, _) = app
-            .query_peers::<Vec<StagedGroup>>(Query::Staged(groups, txn.pid.0))
-            .await;
-        for part in parts {
-            let known = all
-                .iter_mut()
-                .zip(part)
-                .filter(|(_, remote)| remote.offsets.is_some());
-            known.for_each(|(own, remote)| *own = remote);
-        }
-    }
-    all
-}
-
-/// A producer's staged offsets in those of `groups` that this broker coordinates.
-pub(crate) fn staged(views: &dyn TxnViews, groups: Vec<String>, pid: i64) -> Vec<StagedGroup> {
-    let one = |group: String| {
-        let mut pending = Vec::new();
-        let offsets = views.group(&group).map(|table| {
-            let mut staged = table.iter().flat_map(|table| table.staged());
-            let txn = staged.find(|(other, _)| other.0 == pid);
-            txn.map_or(0, |(_, txn)| {
-                pending.extend(staged_offsets(txn).take(STAGED_SHOWN_MAX));
-                txn.offsets.values().map(BTreeMap::len).sum()
-            })
-        });
-        StagedGroup {
-            group,
-            offsets: offsets.ok(),
-            reason: offsets.err().map(|error| error.to_string()),
-            pending,
-        }
-    };
-    groups.into_iter().map(one).collect()
-}
-
-/// The partitions of a transaction as their leaders see them.
-pub(super) async fn partitions_of(app: &App, txn: &TxnView) -> Result<States, Problem> {
-    let all = txn.partitions.iter();
-    let all = all.flat_map(|(topic, numbers)| numbers.iter().map(|n| (topic.to_string(), *n)));
-    let (all, pid) = (all.take(PARTITIONS_SHOWN_MAX).collect(), txn.pid.0);
-    let (mut found, mut missing) = app
-        .run_blocking(move |app| local_states(&*app.txns, all, pid))
-        .await?;
-    let key = |one: &MissingPartition| (one.topic.clone(), one.partition);
-    let mut remote = remote_states(app, missing.iter().map(key).collect(), pid).await;
-    missing.retain(|one| {
-        remote
-            .remove(&key(one))
-            .map(|state| found.push(state))
-            .is_none()
-    });
-    found.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    Ok((found, missing))
-}
-
-/// The state of those of `partitions` that other brokers lead.
-pub(super) async fn remote_states(
-    app: &App,
-    partitions: Vec<(String, i32)>,
-    pid: i64,
-) -> BTreeMap<(String, i32), PartitionState> {
-    if partitions.is_empty() {
-        return BTreeMap::new();
-    }
-    let (parts, _) = app
-        .query_peers::<Vec<PartitionState>>(Query::Partitions(partitions, pid))
-        .await;
-    let keyed = |state: PartitionState| ((state.topic.clone(), state.partition), state);
-    parts.into_iter().flatten().map(keyed).collect()
-}
-
-/// The state of each partition, with the producer's open transaction on it. Partitions that this
-/// broker cannot read are returned as missing.
-pub(crate) fn local_states(
-    views: &dyn TxnViews,
-    partitions: Vec<(String, i32)>,
-    pid: i64,
-) -> States {
-    let (mut shown, mut missing) = (Vec::new(), Vec::new());
-    for (topic, partition) in partitions {
-        let mut first_offset = None;
-        let view = views.partition(&topic, partition, &mut |producers| {
-            let own = producers.open_txns().find(|(_, other)| other.0 == pid);
-            first_offset = own.map(|(first_offset, _)| first_offset);
-        });
-        match view {
-            Ok(view) => {
-                let holds = first_offset == Some(view.last_stable);
-                shown.push(PartitionState {
-                    topic,
-                    partition,
-                    open: first_offset.is_some(),
-                    first_offset,
-                    holds_last_stable_offset: holds && view.last_stable < view.high_watermark,
-                    last_stable_offset: view.last_stable,
-                    high_watermark: view.high_watermark,
-                });
-            }
-            Err(reason) => missing.push(MissingPartition {
-                topic,
-                partition,
-                reason: Problem::from(reason).detail().to_owned(),
-            }),
-        }
-    }
-    (shown, missing)
 }

@@ -1,7 +1,6 @@
 //! State transitions as server-sent events. A stream pulls from each broker's bounded buffer when
 //! its client is ready for more, so no transaction waits for a reader.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,17 +11,18 @@ use axum::extract::{ConnectInfo, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
-use coordinator::volume::format::HistoryLine;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::transactions::Filter;
+use crate::app::App;
 use crate::audit::Caller;
 use crate::listener::{ConnectionState, InFlightGuard};
 use crate::model::{HistoryEntry, TransitionEvent};
-use crate::peers::Query;
+use crate::problem::Problem;
+use crate::queries::events::{BrokerEvents, Cursor, local_events};
+use crate::queries::remote::Query;
+use crate::queries::transactions::Filter;
 use crate::tokens::Grant;
-use crate::{App, Problem};
 
 /// Open streams. Together with other requests they must leave connections for the probes.
 pub(crate) const STREAMS_MAX: usize = 16;
@@ -41,9 +41,6 @@ const FILTERS: [&str; 9] = [
     "group",
 ];
 
-/// The next sequence number of each broker. As text, it is the id of an event.
-type Cursor = BTreeMap<i32, u64>;
-
 fn parse(id: &str) -> Option<Cursor> {
     let one = |part: &str| {
         let (broker, next) = part.split_once(':')?;
@@ -59,17 +56,6 @@ fn event(name: &str, cursor: &Cursor, data: &str) -> String {
         .collect();
     format!("event: {name}\nid: {}\ndata: {data}\n\n", id.join(","))
 }
-
-/// A broker's transitions and its next sequence number. A broker that the cursor does not name
-/// yields what it has from `default_from` on.
-pub(crate) fn local_events(app: &App, cursor: &Cursor, default_from: u64) -> Option<BrokerEvents> {
-    let broker = app.txns.broker();
-    let from = cursor.get(&broker).copied().unwrap_or(default_from);
-    let (lines, next) = app.txns.data().events(from)?;
-    Some((broker, lines, next))
-}
-
-type BrokerEvents = (i32, Vec<HistoryLine>, u64);
 
 struct Stream {
     app: App,

@@ -8,15 +8,14 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::ApiResult;
+use crate::app::App;
 use crate::audit::{self, AuditedRequest, Effect};
 use crate::body::{Body, validate_reason};
+use crate::fault::{Fault, FaultError, FaultRule};
 use crate::model::{FaultList, Source};
 use crate::params::{Params, Segments};
-use crate::views::HoldView;
-use crate::{App, Fault, FaultError, FaultRule, Faults, Problem};
-
-const HOLD_MARKERS: &str = "hold-markers";
+use crate::problem::{ApiResult, Problem};
+use crate::queries::faults::{HOLD_MARKERS, active, hold_rule};
 
 /// The fault to inject.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -27,24 +26,6 @@ pub(crate) struct FaultRequest {
     #[serde(flatten)]
     #[schema(value_type = FaultRule)]
     rule: Map<String, Value>,
-}
-
-impl From<HoldView> for Fault {
-    fn from(hold: HoldView) -> Self {
-        Self {
-            id: hold.number,
-            rule: hold_rule(hold.transactional_id),
-            since_ms: hold.since_ms,
-            fired: hold.orders,
-        }
-    }
-}
-
-fn hold_rule(transactional_id: Option<String>) -> FaultRule {
-    FaultRule {
-        transactional_id,
-        ..FaultRule::new(HOLD_MARKERS)
-    }
 }
 
 fn inject(app: &App, rule: FaultRule) -> Result<Fault, FaultError> {
@@ -90,13 +71,6 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> ApiResult<FaultLis
         source: Source::owner(&*app.txns),
         faults: active(&app),
     }))
-}
-
-pub(crate) fn active(app: &App) -> Vec<Fault> {
-    let mut faults: Vec<Fault> = app.txns.holds().into_iter().map(Fault::from).collect();
-    faults.extend(app.txns.faults().into_iter().flat_map(Faults::list));
-    faults.sort_by_key(|fault| fault.id);
-    faults
 }
 
 /// Inject a fault.

@@ -1,20 +1,20 @@
 //! The routes of the JSON API, with one module per resource.
 
-pub(crate) mod actions;
-pub(crate) mod audit;
-pub(crate) mod cluster;
-pub(crate) mod detail;
+mod actions;
+mod audit;
+mod cluster;
+mod detail;
 pub(crate) mod events;
-pub(crate) mod faults;
-pub(crate) mod groups;
-pub(crate) mod offsets;
-pub(crate) mod partitions;
+mod faults;
+mod groups;
+mod offsets;
+mod partitions;
 mod shared;
 mod stuck;
-pub(crate) mod summary;
-pub(crate) mod timeline;
+mod summary;
+mod timeline;
 mod topics;
-pub(crate) mod transactions;
+mod transactions;
 
 use axum::extract::State;
 use axum::http::Uri;
@@ -25,8 +25,9 @@ use utoipa::openapi::{Content, Info, License, OpenApi, Ref, ResponseBuilder};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use crate::app::App;
 use crate::params::Params;
-use crate::{App, Problem};
+use crate::problem::Problem;
 
 /// Builds the router and its OpenAPI document.
 fn documented() -> (Router<App>, OpenApi) {
@@ -127,6 +128,3 @@ async fn openapi(State(_): State<App>, uri: Uri) -> Result<Response, Problem> {
     Params::read(&uri, &[])?;
     Ok(Json(documented().1).into_response())
 }
-
-/// The result of an API handler.
-pub(crate) type ApiResult<T> = Result<Json<T>, Problem>;

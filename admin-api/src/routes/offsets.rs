@@ -3,12 +3,14 @@
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
-use coordinator::machine::group::offsets::{OffsetTable, StagedTxn};
+use coordinator::machine::group::offsets::OffsetTable;
 
-use super::detail::remote_states;
-use crate::model::{GroupOffset, GroupOffsets, PendingOffset, PendingTxn, Source};
+use crate::app::App;
+use crate::model::{GroupOffset, GroupOffsets, PendingTxn, Source};
 use crate::params::{Key, Page, Params, Segments, page_response};
-use crate::{App, Problem};
+use crate::problem::Problem;
+use crate::queries::detail::remote_states;
+use crate::queries::offsets::{lag, staged_offsets};
 
 /// Maximum transactions per group whose staged offsets are examined.
 const PENDING_SHOWN_MAX: usize = 1000;
@@ -50,10 +52,6 @@ pub(crate) async fn offsets(
         }
     }
     Ok(page_response(&uri, page.next_page_token.as_ref(), &page))
-}
-
-pub(crate) fn lag(offset: i64, end: i64) -> i64 {
-    end.saturating_sub(offset).max(0)
 }
 
 fn page(app: &App, group: String, uri: &Uri) -> Result<GroupOffsets, Problem> {
@@ -123,18 +121,4 @@ fn pending(table: &OffsetTable, is_wanted: &dyn Fn(&str) -> bool) -> Vec<Pending
         }
     }
     pending
-}
-
-pub(super) fn staged_offsets(txn: &StagedTxn) -> impl Iterator<Item = PendingOffset> {
-    txn.offsets.iter().flat_map(|(topic, partitions)| {
-        partitions
-            .iter()
-            .map(move |(partition, staged)| PendingOffset {
-                topic: topic.to_string(),
-                partition: *partition,
-                offset: staged.offset,
-                leader_epoch: staged.leader_epoch,
-                metadata: staged.metadata.to_string(),
-            })
-    })
 }

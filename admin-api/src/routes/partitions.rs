@@ -5,12 +5,12 @@ use axum::http::Uri;
 use axum::response::Response;
 use axum::{Extension, Json};
 
-use super::ApiResult;
-use crate::forward::HidesContents;
+use crate::app::App;
 use crate::model::{AbortedList, AbortedRange, LsoView, Producer, Producers, RecordList, Source};
 use crate::params::{Key, Page, Params, Segments, page_response};
+use crate::problem::{ApiResult, Problem};
 use crate::queries::explain::explain;
-use crate::{App, Problem};
+use crate::queries::forwarded::HidesContents;
 
 const RECORDS_DEFAULT: usize = 50;
 const RECORDS_MAX: usize = 500;

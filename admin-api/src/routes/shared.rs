@@ -7,10 +7,10 @@ use axum::response::Response;
 use coordinator::service::cluster::BrokerFile;
 use coordinator::volume::format::FencesFile;
 
-use super::ApiResult;
+use crate::app::App;
 use crate::model::{FenceFile, Fences, IdBlock, MarkerEntry, MarkerQueue, ProducerIds, Source};
 use crate::params::{Key, Page, Params, page_response};
-use crate::{App, Problem};
+use crate::problem::{ApiResult, Problem};
 
 /// List the markers and offset decisions that coordinators have queued for other brokers.
 #[utoipa::path(

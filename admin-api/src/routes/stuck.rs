@@ -6,14 +6,15 @@ use axum::http::Uri;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::ApiResult;
+use crate::app::App;
 use crate::audit::{AuditedRequest, Effect};
 use crate::body::{Body, validate_reason};
 use crate::model::{Findings, HangingAbort};
 use crate::params::{Params, Segments};
+use crate::problem::{ApiResult, Problem};
 use crate::queries::explain::explain;
-use crate::queries::stuck::{Search, find};
-use crate::{App, Problem};
+use crate::queries::search::Search;
+use crate::queries::stuck::find;
 
 /// Healthy transactions hold partitions back too, but briefly.
 const MIN_AGE_MS: i64 = 5_000;

@@ -6,38 +6,17 @@ use axum::extract::State;
 use axum::http::Uri;
 use coordinator::machine::txn::{Trace, TxnEntry, TxnState, view_of};
 use coordinator::volume::format::HistoryLine;
-use serde::{Deserialize, Serialize};
 
-use super::ApiResult;
-use super::detail::find;
+use crate::app::App;
 use crate::model::{HistoryEntry, Lane, Source, Timeline, is_active};
 use crate::params::{Params, Segments};
-use crate::peers::Query;
-use crate::{App, Problem};
+use crate::problem::{ApiResult, Problem};
+use crate::queries::detail::find;
+use crate::queries::remote::Query;
+use crate::queries::traces::TraceQuery;
 
 /// Maximum lanes for partitions, and separately for groups.
 const LANES_MAX: usize = 100;
-
-/// The lanes of a transaction whose times are wanted.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct TraceQuery {
-    lanes: Vec<Lane>,
-    pid: i64,
-    txn_seq: u64,
-    is_active: bool,
-}
-
-impl TraceQuery {
-    /// What this broker remembers of each lane.
-    pub(crate) fn traces(&self, app: &App) -> Vec<Option<Trace>> {
-        let (data, pid, seq, is_active) = (app.txns.data(), self.pid, self.txn_seq, self.is_active);
-        let trace = |lane: &Lane| match lane.partition {
-            Some(partition) => data.trace((&lane.name, partition), pid, seq, is_active),
-            None => data.groups()?.trace(&lane.name, pid, seq, is_active),
-        };
-        self.lanes.iter().map(trace).collect()
-    }
-}
 
 /// The lanes up to the limit, and the total number of partitions and groups.
 fn lanes<'a>(

@@ -4,10 +4,12 @@ use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
 
-use crate::model::{LedPartition, Source, Topic, TopicDetail, TopicList, TopicSummary};
+use crate::app::App;
+use crate::model::{Source, TopicDetail, TopicList, TopicSummary};
 use crate::params::{Key, Page, Params, Segments, page_response};
-use crate::views::data::TopicOffsets;
-use crate::{App, Problem};
+use crate::problem::Problem;
+use crate::queries::offsets::TopicOffsets;
+use crate::views::{LedPartition, Topic};
 
 fn summary(topic: Topic, offsets: &TopicOffsets) -> TopicSummary {
     let led = offsets.0.get(&topic.name).map_or(&[][..], Vec::as_slice);

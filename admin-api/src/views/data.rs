@@ -1,6 +1,6 @@
 //! The trait through which the API reads topics, groups, configuration and recent activity.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -8,11 +8,12 @@ use coordinator::machine::producer::ProducerEntry;
 use coordinator::machine::txn::Trace;
 use coordinator::service::groups::Groups;
 use coordinator::volume::format::HistoryLine;
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use crate::model::{ConfigEntry, LedPartition, Record, Topic};
-use crate::peers::Query;
-use crate::views::{BoxFuture, NoPartition};
-use crate::{App, Problem};
+use super::record::Record;
+use crate::problem::{NoPartition, Problem};
 
 /// The data of one broker. By default it has none. `at` is a topic and a partition.
 #[allow(unused_variables, reason = "the defaults ignore their arguments")]
@@ -97,59 +98,61 @@ impl dyn DataViews + '_ {
     }
 }
 
-/// The available partitions of some topics, each in order.
-#[derive(Debug, Default)]
-pub(crate) struct TopicOffsets(pub(crate) BTreeMap<String, Vec<LedPartition>>);
-
-impl TopicOffsets {
-    pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&LedPartition> {
-        let all = self.0.get(topic)?;
-        all.get(
-            all.binary_search_by_key(&partition, |it| it.partition)
-                .ok()?,
-        )
-    }
-
-    /// The partitions that this broker leads.
-    pub(crate) fn local(app: &App, topics: impl IntoIterator<Item = String>) -> Self {
-        let led = topics.into_iter().map(|topic| {
-            let mut led = app.txns.data().led(&topic);
-            for partition in &mut led {
-                partition.leader = app.txns.broker();
-            }
-            (topic, led)
-        });
-        Self(led.collect())
-    }
-
-    /// Queries every leader.
-    pub(crate) async fn fetch(app: &App, topics: BTreeSet<String>) -> Result<Self, Problem> {
-        if topics.is_empty() {
-            return Ok(Self::default());
-        }
-        let others = app.query_peers::<BTreeMap<String, Vec<_>>>(Query::Ends(topics.clone()));
-        let (local, (parts, _)) =
-            tokio::join!(app.run_blocking(|app| Self::local(app, topics)), others);
-        let mut offsets = local?;
-        for (topic, remote) in parts.into_iter().flatten() {
-            let all = offsets.0.entry(topic).or_default();
-            all.extend(remote);
-            // Two brokers can report a partition that has just moved.
-            all.sort_by_key(|it| (it.partition, -it.high_watermark));
-            all.dedup_by_key(|it| it.partition);
-        }
-        Ok(offsets)
-    }
+/// A topic.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Topic {
+    /// Topic name.
+    pub name: String,
+    /// Topic id.
+    pub id: String,
+    /// Number of partitions.
+    pub partition_count: i32,
+    /// True if `fencepost mirror` fills the topic, and producers cannot write to it.
+    pub mirror: bool,
+    /// The configs that are set on the topic.
+    pub configs: BTreeMap<String, String>,
 }
 
-impl App {
-    pub(crate) fn hides_contents(&self) -> bool {
-        self.is_restricted || !self.is_enabled("admin.record.contents.enable")
-    }
+/// The offsets of a partition, as reported by its leader.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct LedPartition {
+    /// Partition number.
+    pub partition: i32,
+    /// Id of the leading broker.
+    pub(crate) leader: i32,
+    /// Log start offset.
+    pub log_start_offset: i64,
+    /// `read_committed` consumers can read records before this offset.
+    pub last_stable_offset: i64,
+    /// `read_uncommitted` consumers can read records before this offset.
+    pub high_watermark: i64,
+    /// Time at which the transaction at the last stable offset first wrote, in ms since the Unix
+    /// epoch. For a transaction older than the leader, the time of its latest write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_since_ms: Option<i64>,
+}
 
-    /// The value of a boolean config that is true by default.
-    pub(crate) fn is_enabled(&self, key: &str) -> bool {
-        let value = self.txns.data().setting(key);
-        value.is_none_or(|value| value.eq_ignore_ascii_case("true"))
-    }
+/// A broker config.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ConfigEntry {
+    /// Name of the config.
+    pub key: String,
+    /// The value in effect. Absent for secrets and ignored keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// Where the value comes from, such as `default` or a flag.
+    pub origin: String,
+    /// The default value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub default: Option<String>,
+    /// True for a Kafka config that is set but has no effect.
+    pub ignored: bool,
+    /// What the config does, or why it is ignored.
+    pub description: String,
 }

@@ -4,12 +4,10 @@
 //! Methods that return a future may be slow; the others must not block. Methods that scan a lot of
 //! state are called through [`TxnViews::work`], off the admin thread.
 
-pub(crate) mod data;
-pub(crate) mod record;
+mod data;
+mod record;
 
 use std::collections::BTreeMap;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -21,16 +19,18 @@ use coordinator::service::cluster::{BrokerFile, ClusterNode, QueuedMarkers};
 use coordinator::service::txns::SlotGap;
 use coordinator::volume::format::{FencesFile, HistoryLine, IdBlockFile};
 
-use crate::Check;
-pub use crate::model::{ConfigEntry, LedPartition, Record, Topic};
-pub use crate::views::data::DataViews;
+use crate::fault::Faults;
+
+pub use futures_util::future::BoxFuture;
+
+pub use self::data::{ConfigEntry, DataViews, LedPartition, Topic};
+pub(crate) use self::record::Payload;
+pub use self::record::Record;
+pub use crate::problem::{KafkaCode, NoPartition};
 
 // Released names.
 #[doc(hidden)]
 pub use self::ProducerVisitor as Look;
-
-/// A boxed future that may move between threads.
-pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The broker's health and metrics. Called on the admin thread, so no method may block.
 pub trait Views: Send + Sync + 'static {
@@ -48,32 +48,39 @@ pub trait Views: Send + Sync + 'static {
     fn metrics(&self) -> Result<String, String>;
 }
 
+/// A readiness check and its result.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Check {
+    /// Its name, for `?exclude=`.
+    pub name: &'static str,
+    /// Why the check failed; `None` if it passed.
+    pub failed: Option<String>,
+    /// A problem that does not affect readiness, if any.
+    pub degraded: Option<String>,
+}
+
+impl Check {
+    /// A check that passes if `result` is `Ok`.
+    pub fn new(name: &'static str, result: Result<(), String>) -> Self {
+        Self {
+            name,
+            failed: result.err(),
+            degraded: None,
+        }
+    }
+
+    /// A check that passes, but may report degradation.
+    pub fn degraded(name: &'static str, degraded: Option<String>) -> Self {
+        Self {
+            name,
+            failed: None,
+            degraded,
+        }
+    }
+}
+
 /// Tests whether a transactional ID matches a pattern.
 pub type IdPattern = Box<dyn Fn(&str) -> bool + Send>;
-
-/// A Kafka error code with its name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KafkaCode {
-    /// The number.
-    pub code: i16,
-    /// Its name in Kafka's table.
-    pub name: String,
-    /// Whether a client may retry.
-    pub retriable: bool,
-}
-
-/// Why a partition cannot be read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NoPartition {
-    /// The topic does not exist, or its name is invalid.
-    UnknownTopic,
-    /// The topic has no partition of that number.
-    UnknownPartition,
-    /// The topic's files are corrupt.
-    Damaged,
-    /// Its storage is unavailable, for this reason.
-    Unavailable(String),
-}
 
 /// A snapshot of a partition's durable state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -261,7 +268,7 @@ pub trait TxnViews: Send + Sync + 'static {
     fn holds(&self) -> Vec<HoldView>;
 
     /// Faults on Kafka requests, if the broker has them.
-    fn faults(&self) -> Option<&dyn crate::Faults> {
+    fn faults(&self) -> Option<&dyn Faults> {
         None
     }
 

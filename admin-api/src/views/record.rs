@@ -5,8 +5,6 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::model::Source;
-
 /// Bytes that are shown of a key or value.
 const PAYLOAD_MAX: usize = 1024;
 const HEADERS_MAX: usize = 16;
@@ -80,28 +78,6 @@ pub struct Record {
     /// Absent for a marker, and if the broker hides record contents.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) contents: Option<Contents>,
-}
-
-/// Consecutive records of a partition.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct RecordList {
-    #[serde(flatten)]
-    pub(crate) source: Source,
-    /// Log start offset.
-    pub(crate) log_start_offset: i64,
-    /// Last stable offset.
-    pub(crate) last_stable_offset: i64,
-    /// High watermark.
-    pub(crate) high_watermark: i64,
-    /// True if `admin.record.contents.enable` is false, or the broker has an authorizer and no
-    /// admin token.
-    pub(crate) contents_hidden: bool,
-    /// The records, ordered by offset.
-    pub(crate) records: Vec<Record>,
-    /// Pass as `offset` to continue. Absent at the end of the readable records.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) next_offset: Option<i64>,
 }
 
 impl Payload {

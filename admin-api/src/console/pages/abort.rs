@@ -12,7 +12,7 @@ use crate::console::layout::{Page, STUCK, show};
 use crate::console::page_request::{PageError, PageRequest, url};
 use crate::console::text::{counted, duration, number};
 use crate::model::{AbortOutcome, HangingAbort, HeldPartition};
-use crate::queries::explain::encode_segment;
+use crate::params::encode_segment;
 
 fn form(path: &str, target: &[(&str, String)]) -> Markup {
     let action = url(path, target.iter().map(|(name, value)| (*name, &**value)));

@@ -6,7 +6,8 @@ use maud::{Markup, html};
 use crate::console::components::{badge, heading, search, table_card};
 use crate::console::layout::{CONFIG, Page, show};
 use crate::console::page_request::PageRequest;
-use crate::model::{Config, ConfigEntry};
+use crate::model::Config;
+use crate::views::ConfigEntry;
 
 pub(crate) async fn page(request: PageRequest) -> Response {
     let page = async {

@@ -12,7 +12,7 @@ use crate::console::layout::{GROUPS, Page, show};
 use crate::console::page_request::PageRequest;
 use crate::console::text::{counted, number, or_dash};
 use crate::model::{GroupDetail, GroupList, GroupOffsets};
-use crate::queries::explain::encode_segment;
+use crate::params::encode_segment;
 
 const ROWS_SHOWN: usize = 100;
 

@@ -14,7 +14,7 @@ use crate::console::layout::{Page, TOPICS, show};
 use crate::console::page_request::{PageError, PageRequest, url};
 use crate::console::text::{counted, number, or_dash};
 use crate::model::{AbortedList, LsoView, Producers, TopicDetail};
-use crate::queries::explain::encode_segment;
+use crate::params::encode_segment;
 
 const OPEN_SHOWN: usize = 20;
 
@@ -49,8 +49,9 @@ async fn partition(request: &PageRequest) -> Result<Page, PageError> {
     );
     let name = format!("{}-{}", view.topic, view.partition);
     let parent = html! { a href=(TOPICS.1) { (TOPICS.0) } " / " (topic_link(&view.topic)) };
+    let leader = html! { span.muted { "Leader: broker " (view.source.broker) } };
     let body = html! {
-        (detail_heading(&parent, &name, &html! { span.muted { "Leader: broker " (view.source.broker) } }))
+        (detail_heading(&parent, &name, &leader))
         .banners { (mirror_notice(&topic?.summary.topic)) }
         (offsets(&view))
         (open_transactions(&view))

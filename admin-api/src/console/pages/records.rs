@@ -5,7 +5,8 @@ use maud::{Markup, html};
 use crate::console::components::{badge, field, select_field, table, time};
 use crate::console::page_request::{PageError, PageRequest, url};
 use crate::console::text::{capitalize, counted, number};
-use crate::model::{LsoView, Payload, Record, RecordList};
+use crate::model::{LsoView, RecordList};
+use crate::views::{Payload, Record};
 
 const RECORDS: u8 = 20;
 /// Maximum reads when searching for the records before an offset.

@@ -148,7 +148,9 @@ fn groups(it: &Finding) -> Markup {
         ["Group", "#Members", "#Held up"],
         "No group reads these partitions.",
     );
-    html! { div { (table("Groups", &headings, rows, empty)) (more_note(it.groups.len(), "group")) } }
+    html! {
+        div { (table("Groups", &headings, rows, empty)) (more_note(it.groups.len(), "group")) }
+    }
 }
 
 fn held_partitions(it: &Finding) -> Markup {

@@ -12,8 +12,9 @@ use crate::console::components::{
 use crate::console::layout::{Page, TOPICS, TRANSACTIONS, show};
 use crate::console::page_request::{PageRequest, url};
 use crate::console::text::{counted, number};
-use crate::model::{GroupList, LedPartition, Topic, TopicDetail, TopicList};
-use crate::queries::explain::encode_segment;
+use crate::model::{GroupList, TopicDetail, TopicList};
+use crate::params::encode_segment;
+use crate::views::{LedPartition, Topic};
 
 pub(crate) async fn list(request: PageRequest) -> Response {
     let page = async {
@@ -107,7 +108,9 @@ fn partition_table(request: &PageRequest, detail: &TopicDetail) -> Markup {
         html! {
             td { (partition_link(&topic.name, it.partition)) }
             td.num { (it.leader) }
-            td.drawing { (offset_bar(it.log_start_offset, it.last_stable_offset, it.high_watermark)) }
+            td.drawing {
+                (offset_bar(it.log_start_offset, it.last_stable_offset, it.high_watermark))
+            }
             td.num { (number(it.log_start_offset)) }
             td.num { (number(it.last_stable_offset)) }
             td.num { (number(it.high_watermark)) }

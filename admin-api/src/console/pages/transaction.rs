@@ -13,7 +13,7 @@ use crate::console::layout::{Page, TRANSACTIONS, show};
 use crate::console::page_request::{PageError, PageRequest, optional, url};
 use crate::console::text::{number, or_dash};
 use crate::model::{History, Timeline, TransactionDetail};
-use crate::queries::explain::encode_segment;
+use crate::params::encode_segment;
 
 const PARTITIONS_SHOWN: usize = 100;
 const JSON_LINES_SHOWN: usize = 500;
@@ -174,7 +174,9 @@ fn transitions(request: &PageRequest, history: &History) -> Markup {
             td { (time(it.at_ms)) }
             td.num {
                 @if matches!(&*it.to, "Empty" | "Dead") { span.muted { "–" } }
-                @else { a href=(request.with_param("txn_seq", &it.txn_seq.to_string())) { (it.txn_seq) } }
+                @else {
+                    a href=(request.with_param("txn_seq", &it.txn_seq.to_string())) { (it.txn_seq) }
+                }
             }
             td { (badge(if it.cause == "expired" { "expired" } else { &it.to })) }
             td.wide {

@@ -1,0 +1,48 @@
+//! The state that all handlers share.
+
+use std::sync::Arc;
+
+use axum::extract::FromRef;
+use tokio::sync::Semaphore;
+
+use crate::audit::AuditLog;
+use crate::session::Sessions;
+use crate::tokens::{InvalidTokenLog, Tokens};
+use crate::views::{TxnViews, Views};
+
+/// The state that all handlers share.
+#[derive(Clone)]
+pub(crate) struct App {
+    pub(crate) views: Arc<dyn Views>,
+    pub(crate) txns: Arc<dyn TxnViews>,
+    pub(crate) tokens: Option<Tokens>,
+    /// There is no token, but record contents and actions need one.
+    pub(crate) is_restricted: bool,
+    pub(crate) invalid_bearer_log: Arc<InvalidTokenLog>,
+    pub(crate) invalid_sign_in_log: Arc<InvalidTokenLog>,
+    pub(crate) faults: bool,
+    pub(crate) audit: Arc<AuditLog>,
+    /// Permits for concurrent requests.
+    pub(crate) request_permits: Arc<Semaphore>,
+    /// Permits for open event streams.
+    pub(crate) stream_permits: Arc<Semaphore>,
+    pub(crate) sessions: Arc<Sessions>,
+}
+
+impl FromRef<App> for Arc<dyn Views> {
+    fn from_ref(app: &App) -> Self {
+        Arc::clone(&app.views)
+    }
+}
+
+impl App {
+    pub(crate) fn hides_contents(&self) -> bool {
+        self.is_restricted || !self.is_enabled("admin.record.contents.enable")
+    }
+
+    /// The value of a boolean config that is true by default.
+    pub(crate) fn is_enabled(&self, key: &str) -> bool {
+        let value = self.txns.data().setting(key);
+        value.is_none_or(|value| value.eq_ignore_ascii_case("true"))
+    }
+}

@@ -1,0 +1,32 @@
+//! This broker's active faults, including marker holds.
+
+use crate::app::App;
+use crate::fault::{Fault, FaultRule, Faults};
+use crate::views::HoldView;
+
+pub(crate) const HOLD_MARKERS: &str = "hold-markers";
+
+impl From<HoldView> for Fault {
+    fn from(hold: HoldView) -> Self {
+        Self {
+            id: hold.number,
+            rule: hold_rule(hold.transactional_id),
+            since_ms: hold.since_ms,
+            fired: hold.orders,
+        }
+    }
+}
+
+pub(crate) fn hold_rule(transactional_id: Option<String>) -> FaultRule {
+    FaultRule {
+        transactional_id,
+        ..FaultRule::new(HOLD_MARKERS)
+    }
+}
+
+pub(crate) fn active(app: &App) -> Vec<Fault> {
+    let mut faults: Vec<Fault> = app.txns.holds().into_iter().map(Fault::from).collect();
+    faults.extend(app.txns.faults().into_iter().flat_map(Faults::list));
+    faults.sort_by_key(|fault| fault.id);
+    faults
+}

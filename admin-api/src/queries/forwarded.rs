@@ -1,0 +1,67 @@
+//! An HTTP request that one broker forwards to another, and its response.
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderName};
+use serde::{Deserialize, Serialize};
+use tower::ServiceExt as _;
+
+use crate::audit::OnBehalfOf;
+
+type Headers = Vec<(String, Vec<u8>)>;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ForwardedRequest {
+    pub(crate) method: String,
+    pub(crate) uri: String,
+    pub(crate) headers: Headers,
+    pub(crate) body: Vec<u8>,
+    pub(crate) client: Option<String>,
+    #[serde(default)]
+    pub(crate) hides_contents: bool,
+}
+
+/// Marks a request from a broker that hides the contents of records.
+#[derive(Debug, Clone)]
+pub(crate) struct HidesContents;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ForwardedResponse {
+    pub(crate) status: u16,
+    pub(crate) headers: Headers,
+    pub(crate) body: String,
+}
+
+pub(crate) fn copy_headers(
+    headers: &HeaderMap,
+    is_wanted: impl Fn(&HeaderName) -> bool,
+) -> Headers {
+    let wanted = headers.iter().filter(|(name, _)| is_wanted(name));
+    let pairs = wanted.map(|(name, value)| (name.to_string(), value.as_bytes().to_vec()));
+    pairs.collect()
+}
+
+impl ForwardedRequest {
+    /// `None` if the request is malformed.
+    pub(crate) async fn serve(self, routes: Router) -> Option<ForwardedResponse> {
+        let mut request = Request::builder().method(&*self.method).uri(self.uri);
+        for (name, value) in self.headers {
+            request = request.header(name, value);
+        }
+        if self.hides_contents {
+            request = request.extension(HidesContents);
+        }
+        let request = request.extension(OnBehalfOf(self.client));
+        let Ok(response) = routes
+            .oneshot(request.body(Body::from(self.body)).ok()?)
+            .await;
+        let (parts, body) = response.into_parts();
+        let body = to_bytes(body, usize::MAX).await.ok()?;
+        Some(ForwardedResponse {
+            status: parts.status.as_u16(),
+            headers: copy_headers(&parts.headers, |_| true),
+            body: String::from_utf8(body.into()).ok()?,
+        })
+    }
+}

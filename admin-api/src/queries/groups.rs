@@ -1,0 +1,282 @@
+//! Reads the consumer groups that this broker coordinates.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use axum::http::Uri;
+use coordinator::machine::group::classic::{Described, DescribedMember};
+use coordinator::machine::group::consumer::{Member, Roster};
+use coordinator::machine::group::offsets::OffsetTable;
+use coordinator::machine::group::{GroupError, GroupType};
+use coordinator::service::groups::Groups;
+use serde::{Deserialize, Serialize};
+
+use super::offsets::{TopicOffsets, lag};
+use crate::app::App;
+use crate::model::{GroupDetail, GroupList, GroupMember, GroupSummary, Source, TopicPartitions};
+use crate::params::{Key, Page, Params};
+use crate::problem::Problem;
+use crate::views::LedPartition;
+
+pub(crate) const FILTERS: [&str; 4] = ["id_contains", "topic", "page_size", "page_token"];
+
+const MEMBERS_MAX: usize = 1000;
+
+const TOPICS_MAX: usize = 100;
+
+/// A group that this broker coordinates.
+pub(crate) struct Group {
+    pub(crate) id: String,
+    membership: Membership,
+    table: Arc<OffsetTable>,
+}
+
+enum Membership {
+    Classic(Described),
+    Consumer(Arc<Roster>, Groups),
+}
+
+impl Membership {
+    fn read(groups: &Groups, id: &str) -> Result<Option<Self>, GroupError> {
+        match groups.roster(id)? {
+            Some(roster) => Ok(Some(Self::Consumer(roster, groups.clone()))),
+            None => Ok(groups.describe(id)?.map(Self::Classic)),
+        }
+    }
+}
+
+impl Group {
+    pub(crate) fn read(app: &App, id: &str) -> Result<Self, Problem> {
+        let found = app.txns.data().groups().map(|it| Membership::read(it, id));
+        let found = found.transpose().map_err(Problem::group)?.flatten();
+        let both = found.zip(app.txns.group(id).map_err(Problem::group)?);
+        let missing = || Problem::no_such(format!("group {id:?} does not exist"));
+        let (membership, table) = both.ok_or_else(missing)?;
+        Ok(Self {
+            id: id.to_owned(),
+            membership,
+            table,
+        })
+    }
+
+    /// The groups whose id is wanted, except those that cannot be read.
+    pub(crate) fn all(app: &App, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Self>, Problem> {
+        let Some(groups) = app.txns.data().groups() else {
+            return Ok(Vec::new());
+        };
+        let listed = groups.list().map_err(Problem::group)?;
+        let wanted = listed.iter().filter(|it| is_wanted(&it.group));
+        Ok(wanted
+            .filter_map(|it| Self::read(app, &it.group).ok())
+            .collect())
+    }
+
+    /// Topic, partition and committed offset.
+    pub(crate) fn committed(&self) -> impl Iterator<Item = (&str, i32, i64)> {
+        self.table
+            .committed()
+            .iter()
+            .flat_map(|(topic, partitions)| {
+                partitions
+                    .iter()
+                    .map(move |(n, it)| (&**topic, *n, it.offset))
+            })
+    }
+
+    /// Producer id, topic and partition of each staged offset.
+    pub(crate) fn staged(&self) -> impl Iterator<Item = (i64, &str, i32)> {
+        self.table.staged().iter().flat_map(|(pid, txn)| {
+            let topics = txn.offsets.iter();
+            topics.flat_map(move |(topic, all)| all.keys().map(move |n| (pid.0, &**topic, *n)))
+        })
+    }
+
+    pub(crate) fn topics(&self) -> impl Iterator<Item = String> {
+        self.table.committed().keys().map(ToString::to_string)
+    }
+
+    pub(crate) fn member_count(&self) -> usize {
+        match &self.membership {
+            Membership::Classic(it) => it.members.len(),
+            Membership::Consumer(it, _) => it.members.len(),
+        }
+    }
+
+    fn members(&self) -> Box<dyn Iterator<Item = GroupMember> + '_> {
+        match &self.membership {
+            Membership::Classic(group) => {
+                let consumes = group.protocol_type.as_deref() == Some("consumer");
+                Box::new(
+                    group
+                        .members
+                        .iter()
+                        .map(move |it| classic_member(it, consumes)),
+                )
+            }
+            Membership::Consumer(roster, groups) => Box::new(
+                roster
+                    .members
+                    .values()
+                    .map(|it| consumer_member(it, groups)),
+            ),
+        }
+    }
+
+    fn assigned(&self) -> impl Iterator<Item = TopicPartitions> {
+        self.members().flat_map(|it| it.assignment)
+    }
+
+    fn summary(&self, app: &App, offsets: &TopicOffsets) -> GroupSummary {
+        let sum = |end: fn(&LedPartition) -> i64| {
+            let mut committed = self.committed().peekable();
+            committed.peek()?;
+            committed.try_fold(0_i64, |sum, (topic, n, offset)| {
+                Some(sum.saturating_add(lag(offset, end(offsets.get(topic, n)?))))
+            })
+        };
+        let (group_type, state, protocol_type) = match &self.membership {
+            Membership::Classic(it) => (
+                GroupType::Classic,
+                it.state.name(),
+                it.protocol_type.as_deref(),
+            ),
+            Membership::Consumer(it, _) => (GroupType::Consumer, it.state(), Some("consumer")),
+        };
+        GroupSummary {
+            group: self.id.clone(),
+            coordinator: app.txns.broker(),
+            group_type: group_type.name().to_owned(),
+            state: state.to_owned(),
+            protocol_type: protocol_type.unwrap_or_default().to_owned(),
+            member_count: self.member_count(),
+            topics: self.topics().take(TOPICS_MAX).collect(),
+            lag: sum(|it| it.high_watermark),
+            lag_to_last_stable: sum(|it| it.last_stable_offset),
+            pending_count: self.table.staged().len(),
+        }
+    }
+
+    pub(crate) fn detail(&self, app: &App, offsets: &TopicOffsets) -> GroupDetail {
+        let (protocol, roster) = match &self.membership {
+            Membership::Classic(it) => (it.protocol_name.as_deref(), None),
+            Membership::Consumer(it, _) => (Some(it.assignor.name()), Some(it)),
+        };
+        GroupDetail {
+            source: Source::owner(&*app.txns),
+            summary: self.summary(app, offsets),
+            protocol: protocol.map(str::to_owned),
+            group_epoch: roster.map(|it| it.epoch),
+            assignment_epoch: roster.map(|it| it.assignment_epoch),
+            members: self.members().take(MEMBERS_MAX).collect(),
+        }
+    }
+
+    fn reads(&self, topic: &str) -> bool {
+        self.table.committed().contains_key(topic) || self.assigned().any(|it| it.topic == topic)
+    }
+}
+
+fn classic_member(member: &DescribedMember, consumes: bool) -> GroupMember {
+    GroupMember {
+        member_id: member.member_id.as_str().to_owned(),
+        instance_id: member.instance_id.as_deref().map(str::to_owned),
+        client_id: member.client_id.to_string(),
+        host: member.client_host.trim_start_matches('/').to_owned(),
+        assignment: by_topic(if consumes {
+            member.partitions()
+        } else {
+            BTreeMap::new()
+        }),
+        member_type: GroupType::Classic.name().to_owned(),
+        member_epoch: None,
+        target_assignment: None,
+    }
+}
+
+fn consumer_member(member: &Member, groups: &Groups) -> GroupMember {
+    let member_type = if member.is_classic() {
+        GroupType::Classic
+    } else {
+        GroupType::Consumer
+    };
+    GroupMember {
+        member_id: member.id.to_string(),
+        instance_id: member.instance_id.as_deref().map(str::to_owned),
+        client_id: member.client_id.to_string(),
+        host: member.client_host.trim_start_matches('/').to_owned(),
+        assignment: by_topic(groups.by_name(member.holds().collect::<BTreeSet<_>>())),
+        member_type: member_type.name().to_owned(),
+        member_epoch: Some(member.epoch),
+        target_assignment: Some(by_topic(groups.by_name(member.target.iter().copied()))),
+    }
+}
+
+fn by_topic(topics: BTreeMap<impl ToString, Vec<i32>>) -> Vec<TopicPartitions> {
+    let topics = topics
+        .into_iter()
+        .map(|(topic, partitions)| (topic.to_string(), partitions));
+    topics
+        .map(|(topic, partitions)| TopicPartitions { topic, partitions })
+        .collect()
+}
+
+/// A group that consumes some of the wanted partitions.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Reader {
+    pub(crate) group: String,
+    pub(crate) members: usize,
+    /// Committed offsets, and -1 for an assigned partition without one.
+    pub(crate) offsets: BTreeMap<String, BTreeMap<i32, i64>>,
+}
+
+pub(crate) fn readers(
+    app: &App,
+    wanted: &BTreeMap<String, BTreeSet<i32>>,
+) -> Result<Vec<Reader>, Problem> {
+    let reader = |group: Group| {
+        let mut offsets: BTreeMap<String, BTreeMap<_, _>> = BTreeMap::new();
+        let mut record = |topic: &str, partition, offset| {
+            if wanted.get(topic).is_some_and(|it| it.contains(&partition)) {
+                (offsets.entry(topic.to_owned()).or_default()).insert(partition, offset);
+            }
+        };
+        for TopicPartitions { topic, partitions } in group.assigned() {
+            for n in partitions {
+                record(&topic, n, -1);
+            }
+        }
+        (group.committed()).for_each(|(topic, n, offset)| record(topic, n, offset));
+        (!offsets.is_empty()).then(|| Reader {
+            group: group.id.clone(),
+            members: group.member_count(),
+            offsets,
+        })
+    };
+    let groups = Group::all(app, |_| true)?;
+    Ok(groups.into_iter().filter_map(reader).collect())
+}
+
+/// This broker's part of the list.
+pub(crate) async fn local(app: &App, uri: Uri) -> Result<GroupList, Problem> {
+    let select = move |app: &App| {
+        let params = Params::read(&uri, &FILTERS)?;
+        let (part, topic) = (params.one("id_contains")?, params.one("topic")?);
+        let mut page = Page::new(params.page("id")?);
+        for group in Group::all(app, |id| part.is_none_or(|part| id.contains(part)))? {
+            if topic.is_none_or(|topic| group.reads(topic)) {
+                page.offer(Key(0, group.id.clone()), || group);
+            }
+        }
+        Ok::<_, Problem>((page.matched, page.take("id")))
+    };
+    let (matched, (groups, next_page_token)) = app.run_blocking(select).await??;
+    let offsets = TopicOffsets::fetch(app, groups.iter().flat_map(Group::topics).collect()).await?;
+    app.run_blocking(move |app| GroupList {
+        source: Source::owner(&*app.txns),
+        matched,
+        groups: groups.iter().map(|it| it.summary(app, &offsets)).collect(),
+        next_page_token,
+        missing_brokers: Vec::new(),
+    })
+    .await
+}

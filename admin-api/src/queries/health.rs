@@ -1,0 +1,20 @@
+//! This broker's failed readiness checks and active faults.
+
+use super::faults;
+use crate::app::App;
+use crate::model::{BrokerHealth, CheckResult};
+
+pub(crate) fn local(app: &App) -> BrokerHealth {
+    let problems = app.views.checks().into_iter().filter_map(|check| {
+        Some(CheckResult {
+            name: check.name.to_owned(),
+            failed: check.failed.is_some(),
+            reason: check.failed.or(check.degraded)?,
+        })
+    });
+    BrokerHealth {
+        broker: app.txns.broker(),
+        problems: problems.collect(),
+        faults: faults::active(app),
+    }
+}

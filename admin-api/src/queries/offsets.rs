@@ -1,0 +1,74 @@
+//! The end offsets of partitions, consumer lag, and staged offsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinator::machine::group::offsets::StagedTxn;
+
+use super::remote::Query;
+use crate::app::App;
+use crate::model::PendingOffset;
+use crate::problem::Problem;
+use crate::views::LedPartition;
+
+/// The available partitions of some topics, each in order.
+#[derive(Debug, Default)]
+pub(crate) struct TopicOffsets(pub(crate) BTreeMap<String, Vec<LedPartition>>);
+
+impl TopicOffsets {
+    pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&LedPartition> {
+        let all = self.0.get(topic)?;
+        all.get(
+            all.binary_search_by_key(&partition, |it| it.partition)
+                .ok()?,
+        )
+    }
+
+    /// The partitions that this broker leads.
+    pub(crate) fn local(app: &App, topics: impl IntoIterator<Item = String>) -> Self {
+        let led = topics.into_iter().map(|topic| {
+            let mut led = app.txns.data().led(&topic);
+            for partition in &mut led {
+                partition.leader = app.txns.broker();
+            }
+            (topic, led)
+        });
+        Self(led.collect())
+    }
+
+    /// Queries every leader.
+    pub(crate) async fn fetch(app: &App, topics: BTreeSet<String>) -> Result<Self, Problem> {
+        if topics.is_empty() {
+            return Ok(Self::default());
+        }
+        let others = app.query_peers::<BTreeMap<String, Vec<_>>>(Query::Ends(topics.clone()));
+        let (local, (parts, _)) =
+            tokio::join!(app.run_blocking(|app| Self::local(app, topics)), others);
+        let mut offsets = local?;
+        for (topic, remote) in parts.into_iter().flatten() {
+            let all = offsets.0.entry(topic).or_default();
+            all.extend(remote);
+            // Two brokers can report a partition that has just moved.
+            all.sort_by_key(|it| (it.partition, -it.high_watermark));
+            all.dedup_by_key(|it| it.partition);
+        }
+        Ok(offsets)
+    }
+}
+
+pub(crate) fn lag(offset: i64, end: i64) -> i64 {
+    end.saturating_sub(offset).max(0)
+}
+
+pub(crate) fn staged_offsets(txn: &StagedTxn) -> impl Iterator<Item = PendingOffset> {
+    txn.offsets.iter().flat_map(|(topic, partitions)| {
+        partitions
+            .iter()
+            .map(move |(partition, staged)| PendingOffset {
+                topic: topic.to_string(),
+                partition: *partition,
+                offset: staged.offset,
+                leader_epoch: staged.leader_epoch,
+                metadata: staged.metadata.to_string(),
+            })
+    })
+}

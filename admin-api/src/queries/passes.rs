@@ -1,0 +1,76 @@
+//! Runs and audits a reaper or reconcile pass on this broker.
+
+use serde::{Deserialize, Serialize};
+
+use crate::app::App;
+use crate::audit::{AuditedRequest, Effect};
+use crate::model::{PassOutcome, Source, Unfinished};
+use crate::problem::Problem;
+use crate::views::Pass;
+
+/// The pass to run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum PassKind {
+    Reaper,
+    Reconcile,
+}
+
+/// A request to run a pass. Every broker runs it on its own slots.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct PassRequest {
+    pub(crate) which: PassKind,
+    pub(crate) who: Option<String>,
+    pub(crate) reason: Option<String>,
+}
+
+pub(crate) async fn run_local(app: &App, run: PassRequest) -> Result<PassOutcome, Problem> {
+    let PassRequest { which, who, reason } = run;
+    let action = match which {
+        PassKind::Reaper => "reaper-run",
+        PassKind::Reconcile => "reconcile-run",
+    };
+    let audit = AuditedRequest {
+        who,
+        action,
+        reason,
+        ..AuditedRequest::default()
+    };
+    let task_app = app.clone();
+    let run = async move {
+        let pass = match which {
+            PassKind::Reaper => task_app.txns.reap().await,
+            PassKind::Reconcile => task_app.txns.reconcile().await,
+        };
+        audit_pass(&task_app, audit, pass)
+    };
+    app.run_to_completion(run).await
+}
+
+fn audit_pass(app: &App, audit: AuditedRequest, pass: Pass) -> PassOutcome {
+    let outcome = format!(
+        "{} completed, {} unfinished, {} left for the next pass",
+        pass.done.len(),
+        pass.failed.len(),
+        pass.remaining
+    );
+    let effect = match (pass.done.is_empty(), pass.failed.is_empty()) {
+        (false, _) => Effect::Changed,
+        // A transaction that failed to complete may still have been decided.
+        (true, false) => Effect::Unknown,
+        (true, true) => Effect::Unchanged,
+    };
+    app.audit
+        .record(app.txns.now_ms(), audit, effect, 200, &outcome);
+    let failed = pass.failed.into_iter();
+    let unfinished = failed.map(|(transactional_id, reason)| Unfinished {
+        transactional_id,
+        reason,
+    });
+    PassOutcome {
+        source: Source::owner(&*app.txns),
+        done: pass.done,
+        unfinished: unfinished.collect(),
+        remaining: pass.remaining,
+        missing_brokers: Vec::new(),
+    }
+}

@@ -1,0 +1,100 @@
+//! Queries to the other brokers of the cluster. Each broker responds for what it owns (`peers`),
+//! and the broker that received the client's request merges the parts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::forwarded::ForwardedRequest;
+use super::passes::PassRequest;
+use super::search::Search;
+use super::traces::TraceQuery;
+use crate::app::App;
+
+/// How long a read waits for another broker before it continues without that broker's part.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The timeout of a forwarded request or a pass, which needs the other broker's response.
+const ACTION_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Query {
+    Http(ForwardedRequest),
+    /// The page that this URI asks for.
+    Transactions(String),
+    Audit(String),
+    /// The transactional ids of these producers.
+    Owners(BTreeSet<i64>),
+    /// These partitions, with any open transaction of this producer.
+    Partitions(Vec<(String, i32)>, i64),
+    /// The offsets that this producer has staged in these groups.
+    Staged(Vec<String>, i64),
+    Stuck(Search),
+    /// The producers that have staged offsets for the partitions of a search.
+    Stagers(Search),
+    /// The groups that consume these partitions.
+    Readers(BTreeMap<String, BTreeSet<i32>>),
+    /// The offsets of these topics.
+    Ends(BTreeSet<String>),
+    Groups(String),
+    /// Counts, and outcomes up to this time.
+    Summary(i64),
+    Traces(TraceQuery),
+    /// Transitions from a cursor on, or else from this sequence number.
+    Events(BTreeMap<i32, u64>, u64),
+    Health,
+    Run(PassRequest),
+}
+
+impl App {
+    /// The other live brokers.
+    pub(crate) fn live_peers(&self) -> Vec<i32> {
+        let Some(cluster) = self.txns.cluster() else {
+            return Vec::new();
+        };
+        let roster = cluster.node().roster().borrow().clone();
+        let live = roster.members.iter().filter(|member| member.is_live());
+        let ids = live.map(|member| member.id.0);
+        ids.filter(|id| *id != self.txns.broker()).collect()
+    }
+
+    pub(crate) async fn query_peer<T: DeserializeOwned>(
+        &self,
+        broker: i32,
+        query: &Query,
+    ) -> Result<T, String> {
+        let cluster = self
+            .txns
+            .cluster()
+            .ok_or("this broker is not in a cluster")?;
+        let timeout = match query {
+            Query::Http(_) | Query::Run(_) => ACTION_TIMEOUT,
+            _ => READ_TIMEOUT,
+        };
+        let query = serde_json::to_string(query).map_err(|error| error.to_string())?;
+        let response = cluster.ask(broker, query, timeout).await?;
+        serde_json::from_str(&response).map_err(|_| "it is starting or overloaded".to_owned())
+    }
+
+    /// The parts of the other brokers, and the brokers whose part is missing.
+    pub(crate) async fn query_peers<T: DeserializeOwned>(
+        &self,
+        query: Query,
+    ) -> (Vec<T>, Vec<i32>) {
+        let others = self.live_peers();
+        let responses =
+            join_all(others.iter().map(|broker| self.query_peer(*broker, &query))).await;
+        let (mut parts, mut missing) = (Vec::new(), Vec::new());
+        for (broker, response) in others.into_iter().zip(responses) {
+            match response {
+                Ok(part) => parts.push(part),
+                Err(_) => missing.push(broker),
+            }
+        }
+        (parts, missing)
+    }
+}

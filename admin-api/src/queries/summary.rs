@@ -1,0 +1,100 @@
+//! Counts this broker's transactions and their recent outcomes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coordinator::machine::txn::{TxnEntry, TxnState, is_overdue};
+
+use crate::app::App;
+use crate::model::{
+    Outcomes, SlotGapView, Source, Summary, Transaction, is_active, reported_state,
+};
+
+const INTERVAL_MS: i64 = 5_000;
+
+const INTERVALS: i64 = 60;
+
+/// One pass over the transactional ids of this broker.
+#[derive(Default)]
+pub(crate) struct TxnStats {
+    counts: [usize; TxnState::ALL.len()],
+    overdue: usize,
+    pub(crate) oldest: Option<(Arc<str>, TxnEntry)>,
+    /// The earliest last change of a decided transaction that is not complete.
+    pub(crate) prepared_since_ms: Option<i64>,
+    /// For each other broker: its unconfirmed queue entries, and when the oldest was queued.
+    pub(crate) queued: BTreeMap<i32, (usize, i64)>,
+    pub(crate) gaps: Vec<SlotGapView>,
+}
+
+impl TxnStats {
+    pub(crate) fn collect(app: &App) -> Self {
+        let (mut stats, now_ms) = (Self::default(), app.txns.now_ms());
+        let gaps = app
+            .txns
+            .visit(&mut |id, entry| stats.add(id, entry, now_ms));
+        stats.gaps = gaps.into_iter().map(Into::into).collect();
+        stats
+    }
+
+    fn add(&mut self, id: &Arc<str>, entry: &TxnEntry, now_ms: i64) {
+        let (state, changed) = (reported_state(entry), entry.last_update_ms);
+        for (count, other) in self.counts.iter_mut().zip(TxnState::ALL) {
+            *count += usize::from(other == state);
+        }
+        if !is_active(state) {
+            return;
+        }
+        self.overdue += usize::from(is_overdue(entry, now_ms));
+        if (self.oldest.as_ref()).is_none_or(|(_, oldest)| entry.start_ms < oldest.start_ms) {
+            self.oldest = Some((id.clone(), entry.clone()));
+        }
+        if state.prepared().is_some() {
+            self.prepared_since_ms = Some(changed.min(self.prepared_since_ms.unwrap_or(changed)));
+        }
+        for broker in entry.owed.iter().flat_map(|pending| pending.entries.keys()) {
+            let (count, since) = self.queued.entry(broker.0).or_insert((0, changed));
+            (*count, *since) = (*count + 1, changed.min(*since));
+        }
+    }
+
+    pub(crate) fn by_state(&self) -> impl Iterator<Item = (&'static str, usize)> {
+        TxnState::ALL
+            .map(TxnState::name)
+            .into_iter()
+            .zip(self.counts)
+    }
+}
+
+/// This broker's part, with intervals up to the one that contains `now_ms`.
+pub(crate) fn local(app: &App, now_ms: i64) -> Summary {
+    let (stats, source) = (TxnStats::collect(app), Source::owner(&*app.txns));
+    let first = now_ms / INTERVAL_MS - INTERVALS + 1;
+    let outcomes = (first..first + INTERVALS).map(|interval| Outcomes {
+        at_ms: interval * INTERVAL_MS,
+        commits: 0,
+        aborts: 0,
+    });
+    let mut outcomes: Vec<_> = outcomes.collect();
+    for (second, [commits, aborts]) in app.txns.data().outcomes() {
+        let index = usize::try_from(second * 1000 / INTERVAL_MS - first).ok();
+        if let Some(interval) = index.and_then(|index| outcomes.get_mut(index)) {
+            interval.commits += commits;
+            interval.aborts += aborts;
+        }
+    }
+    let oldest = stats.oldest.as_ref();
+    Summary {
+        total: stats.counts.iter().sum(),
+        by_state: stats
+            .by_state()
+            .map(|(state, n)| (state.to_owned(), n))
+            .collect(),
+        overdue: stats.overdue,
+        oldest: oldest.map(|(id, entry)| Transaction::of(&*app.txns, &source, id, entry)),
+        interval_ms: INTERVAL_MS,
+        outcomes,
+        missing_slots: stats.gaps,
+        source,
+    }
+}
