@@ -63,7 +63,7 @@ fn outcome(
         ),
         Some(_) => (
             ResponseError::ElectionNotNeeded,
-            "Leader election is not needed: the partition has only one replica.",
+            "Leader election is not needed: leadership moves only with the partition's shard.",
         ),
     }
 }

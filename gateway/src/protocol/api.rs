@@ -240,8 +240,8 @@ macro_rules! api_list {
             ApiVersions, 18, 0..=4, 0, kp::ApiVersionsRequest, kp::ApiVersionsResponse,
                 "An unknown version gets UNSUPPORTED_VERSION (35) in a v0 response (KIP-511).";
             CreateTopics, 19, 2..=7, 2, kp::CreateTopicsRequest, kp::CreateTopicsResponse,
-                "Accepts any replication factor. The topic reports one replica, or the number set \
-                 by `virtual.replicas`.";
+                "Accepts any replication factor. The topic reports one replica per live broker, up \
+                 to three, or `virtual.replicas` if that is more.";
             DeleteTopics, 20, 1..=6, 1, kp::DeleteTopicsRequest, kp::DeleteTopicsResponse,
                 "Deletes by name, or by topic id from v6.";
             DeleteRecords, 21, 0..=2, 0, kp::DeleteRecordsRequest, kp::DeleteRecordsResponse,
@@ -285,11 +285,12 @@ macro_rules! api_list {
                 "An ACL that several filters match is reported under the first.";
             DescribeConfigs, 32, 1..=4, 1,
                 kp::DescribeConfigsRequest, Wide<kp::DescribeConfigsResponse>,
-                "Describes topics and this broker, with every config that Kafka lists. A config's \
-                 documentation field says if it has no effect. Groups, loggers and client metrics \
-                 have no configs.";
+                "Describes topics and this broker, with every config that Kafka lists, and the \
+                 timeouts of groups. A config's documentation field says if it has no effect. \
+                 Loggers and client metrics have no configs.";
             AlterConfigs, 33, 0..=2, 0, kp::AlterConfigsRequest, kp::AlterConfigsResponse,
-                "Alters topics and brokers. Overrides omitted from the request are removed.";
+                "Alters topics, groups and brokers. Overrides omitted from the request are \
+                 removed.";
             DescribeLogDirs, 35, 1..=4, 1,
                 kp::DescribeLogDirsRequest, Wide<kp::DescribeLogDirsResponse>,
                 "Reports one directory and the size of each partition. v5 is not supported; it \
@@ -303,14 +304,15 @@ macro_rules! api_list {
             DeleteGroups, 42, 0..=2, 0, kp::DeleteGroupsRequest, kp::DeleteGroupsResponse,
                 "A group with members gets NON_EMPTY_GROUP (68).";
             ElectLeaders, 43, 0..=2, 0, kp::ElectLeadersRequest, kp::ElectLeadersResponse,
-                "Returns ELECTION_NOT_NEEDED (84): each partition has only one replica.";
+                "Returns ELECTION_NOT_NEEDED (84): leadership moves only with a partition's shard.";
             IncrementalAlterConfigs, 44, 0..=1, 0,
                 kp::IncrementalAlterConfigsRequest, kp::IncrementalAlterConfigsResponse,
-                "Alters topic configs and the broker's topic defaults. Changes take effect before \
-                 the response.";
+                "Alters topic configs, group configs and the broker's topic defaults. Changes take \
+                 effect before the response.";
             AlterPartitionReassignments, 45, 0..=1, 0,
                 kp::AlterPartitionReassignmentsRequest, kp::AlterPartitionReassignmentsResponse,
-                "Moves no data: every partition has one replica, on this broker.";
+                "Changes nothing. A valid replica list that includes the partition's leader is \
+                 accepted; any other gets INVALID_REPLICA_ASSIGNMENT (39).";
             ListPartitionReassignments, 46, 0..=0, 0,
                 kp::ListPartitionReassignmentsRequest, kp::ListPartitionReassignmentsResponse,
                 "Returns an empty list.";
@@ -333,7 +335,7 @@ macro_rules! api_list {
                  durable and in effect before the response.";
             DescribeCluster, 60, 0..=2, 0,
                 kp::DescribeClusterRequest, kp::DescribeClusterResponse,
-                "Reports one broker, which is also the controller.";
+                "Lists the live brokers and identifies the controller.";
             DescribeProducers, 61, 0..=0, 0,
                 kp::DescribeProducersRequest, Wide<kp::DescribeProducersResponse>,
                 "Returns the producer state of each partition.";

@@ -6,8 +6,8 @@ use super::{Key, ignored};
 pub(super) const KEYS: &[Key] = &[
     ignored(
         "default.replication.factor",
-        "Fencepost leaves replication to the store; topics report one replica per live broker, or \
-         `virtual.replicas`",
+        "Fencepost leaves replication to the store; topics report one replica per live broker, up \
+         to three, or `virtual.replicas` if that is more",
     ),
     ignored(
         "min.insync.replicas",
@@ -29,7 +29,7 @@ pub(super) const KEYS: &[Key] = &[
     ignored("background.threads", NO_THREADS),
     ignored(
         "controlled.shutdown.enable",
-        "there are no other replicas to move leadership to at shutdown",
+        "on SIGTERM, a broker always hands its work over, for at most `shutdown.drain.ms`",
     ),
     ignored("cordoned.log.dirs", "only one data directory is used"),
     ignored("broker.rack", NO_REPLICATION),
@@ -45,7 +45,7 @@ pub(super) const KEYS: &[Key] = &[
     ignored("metric.reporters", "metrics are served on the admin port"),
     ignored(
         "request.timeout.ms",
-        "brokers do not send requests to each other",
+        "requests between brokers have their own timeouts",
     ),
     ignored("create.topic.policy.class.name", NO_CLASSES),
     ignored("alter.config.policy.class.name", NO_CLASSES),
