@@ -1,8 +1,8 @@
 //! The encoding of the keys and values in a shard's sled tree.
 //!
 //! Integers are big endian, so keys sort in numeric order. Every value except a batch's chunks
-//! (*pieces* in docs/kv-format.md) ends with a CRC-32C of its key and content. A batch's CRC is in
-//! its `b` entry.
+//! ends with a CRC-32C of its key and content. A batch's CRC is in its `b` entry. See
+//! docs/kv-format.md.
 //!
 //! | key | value |
 //! |---|---|

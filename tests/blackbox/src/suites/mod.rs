@@ -3,7 +3,7 @@
 //! Tests that must pass are listed by name, and skipped tests with their reason. A suite fails if
 //! it runs fewer tests than are listed, or unlisted ones.
 //! `scripts/setup-clients.sh` installs the suites; `tests/blackbox/tests/clients/suites.rs` runs
-//! them; `docs/compatibility.md` shows the lists and the last results.
+//! them; `docs/compatibility.md` shows the skipped tests and the last results.
 
 pub mod franz_go;
 pub mod kafka_python;

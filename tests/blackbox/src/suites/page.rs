@@ -19,7 +19,7 @@ It is generated from the test lists in `tests/blackbox/src/suites` and the resul
 
 `scripts/test.sh full suites` runs the clients' own tests and tools, unmodified, against Fencepost.
 The exceptions are quixstreams and @platformatic/kafka, which run programs from this repository.
-The run fails if a listed test fails or does not run, or if a test is skipped unexpectedly.
+The run fails if an expected test fails or does not run, or if a test is skipped unexpectedly.
 
 | Client | Version | Tests | Passed | Failed | Skipped |
 |---|---|---|---|---|---|
@@ -105,12 +105,10 @@ pub fn page(runs: &Runs) -> String {
     for suite in &ALL {
         line(format_args!("\n### {} {}\n", suite.client, suite.version));
         let settings: Vec<String> = suite.settings.iter().map(|s| format!("`{s}`")).collect();
-        line(format_args!("Broker settings: {}.\n", settings.join(", ")));
+        line(format_args!("Broker settings: {}.", settings.join(", ")));
         if !suite.note.is_empty() {
-            line(format_args!("{}.\n", suite.note));
+            line(format_args!("\n{}.", suite.note));
         }
-        let tests: Vec<String> = (suite.tests)().iter().map(|t| format!("`{t}`")).collect();
-        line(format_args!("Passing tests:\n{}.", tests.join(",\n")));
         if !suite.skipped.is_empty() {
             line(format_args!("\n| Skipped test | Reason |\n|---|---|"));
             for (name, why) in suite.skipped {
