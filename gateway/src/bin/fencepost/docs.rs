@@ -13,7 +13,7 @@ const HEAD: &str = "# Command line
 `fencepost COMMAND --help` prints the same descriptions as this page.
 
 - `topic`, `produce`, `consume`, `group`, `txn` and `doctor` are Kafka clients. They work with any
-  Kafka cluster, also [with TLS and SASL](migration.md#secured-clusters).
+  Kafka cluster, also [with TLS and SASL](security.md#client-commands).
 - `assess`, `mirror`, `verify` and `drill` [test and perform a migration](migration.md).
 - `health` and `fault` use the admin API of a Fencepost broker.
 - `check-config` and `config` read the same file, environment and options as `serve`, without
