@@ -69,7 +69,7 @@ Produce v0 to v2 and Fetch v0 to v3 are rejected, as in Kafka 4. |
 - A restart does not change leader epochs. Kafka increments them
   ([why](decisions/0014-a-restart-keeps-the-leader-epoch.md)).
 - Retention never deletes records at or after the first offset of an open transaction. Kafka does
-  ([details](decisions/0004-segments-are-counted-not-kept.md)).
+  ([details](decisions/0004-computed-segments.md)).
 ";
 
 /// The end of `docs/differences.md`.
