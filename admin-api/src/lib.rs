@@ -1,9 +1,13 @@
 //! The admin HTTP server: health, metrics, the JSON API and the console.
 //!
-//! It reaches the broker through [`Views`] and [`TxnViews`], which the gateway implements. The
+//! It reaches the broker through `Views` and `TxnViews`, which the gateway implements. The
 //! caller must either bind it to loopback or configure a token. Errors are
 //! `application/problem+json` (RFC 9457). The routes of `/api/v1` and their OpenAPI document come
 //! from one list (`routes`).
+//!
+//! The supported API is [`Faults`] and its types, which `gateway` re-exports. Items that are hidden
+//! from this documentation serve Fencepost's own crates. Those that were in a release keep
+//! compiling.
 //!
 //! Each module imports only from those below it in this table; a test enforces that.
 //!
@@ -27,7 +31,7 @@
 //! | `listener` | connection limits and timeouts |
 //! | `tls` | TLS connections |
 //! | `model` | JSON response bodies |
-//! | [`views`] | the traits that the broker implements, and the data that they return |
+//! | `views` | the traits that the broker implements, and the data that they return |
 //! | `fault` | fault injection rules |
 //! | `problem` | error responses |
 
@@ -51,6 +55,7 @@ mod routes;
 mod session;
 mod tls;
 mod tokens;
+#[doc(hidden)]
 pub mod views;
 
 use std::future::Future;
@@ -64,11 +69,17 @@ use axum::routing::get;
 use tokio::sync::Semaphore;
 
 pub use fault::{Fault, FaultError, FaultRule, Faults};
+#[doc(hidden)]
 pub use listener::Sleep;
+#[doc(hidden)]
 pub use problem::Problem;
+#[doc(hidden)]
 pub use routes::document;
+#[doc(hidden)]
 pub use tls::CurrentTls;
+#[doc(hidden)]
 pub use tokens::{TOKEN_LEN_MAX, TOKEN_LEN_MIN, Token, Tokens};
+#[doc(hidden)]
 pub use views::{Check, TxnViews, Views};
 
 use app::App;
@@ -78,6 +89,7 @@ use params::Segments;
 
 /// The dependencies and settings of the admin server.
 #[derive(Clone)]
+#[doc(hidden)]
 pub struct Parts {
     /// Health and metrics.
     pub views: Arc<dyn Views>,
@@ -99,6 +111,7 @@ impl std::fmt::Debug for Parts {
 }
 
 /// Builds the router with default options.
+#[doc(hidden)]
 pub fn router(parts: Parts) -> Router {
     routes_with(parts, &Options::default())
 }
@@ -141,6 +154,7 @@ async fn problem_type(Segments(kind): Segments<String>) -> Result<String, Proble
 ///
 /// # Errors
 /// If the socket cannot be used.
+#[doc(hidden)]
 pub async fn serve(
     listener: TcpListener,
     parts: Parts,
@@ -163,6 +177,7 @@ fn router_starting(views: Arc<dyn Views>, token: Option<Token>) -> Router {
 ///
 /// # Errors
 /// If the socket cannot be used.
+#[doc(hidden)]
 pub async fn serve_starting(
     listener: TcpListener,
     views: Arc<dyn Views>,
@@ -176,6 +191,7 @@ pub async fn serve_starting(
 /// Optional protection of the port.
 #[derive(Clone, Default)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub struct Options {
     /// Tokens that may read everything and change nothing. They need [`Parts::token`].
     pub read_tokens: Vec<Token>,

@@ -1,10 +1,17 @@
 //! The coordinator: transactions, groups, producer IDs and cluster membership.
 //!
-//! - [`machine`]: pure state machines, without async, locks, clocks, files or randomness.
-//! - [`volume`]: the paths and JSON formats of the files on the shared volume.
-//! - [`service`]: tasks that load state, run the state machines, persist the result and respond.
+//! This crate has no supported API. Its public items serve Fencepost's own crates and are hidden
+//! from this documentation. Those that were in a release keep compiling.
+//!
+//! - `machine`: pure state machines, without async, locks, clocks, files or randomness.
+//! - `volume`: the paths and JSON formats of the files on the shared volume.
+//! - `service`: tasks that load state, run the state machines, persist the result and respond.
 
+#[doc(hidden)]
 pub mod machine;
+#[doc(hidden)]
 pub mod service;
+#[doc(hidden)]
 pub mod slot_hash;
+#[doc(hidden)]
 pub mod volume;

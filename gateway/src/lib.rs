@@ -1,40 +1,65 @@
 //! The Kafka wire protocol in front of a log store.
 //!
+//! # Supported API
+//!
+//! - The embedded broker: [`Gateway`], its [`Builder`], [`Addresses`] and [`StartError`].
+//! - Fault injection: [`Faults`], [`FaultRule`], [`Fault`] and [`FaultError`].
+//!
+//! See `docs/embedding.md` and `examples/embed.rs`. Items that are hidden from this documentation
+//! serve Fencepost's own crates. Those that were in a release keep compiling.
+//!
+//! # Internals
+//!
 //! Each module imports only from those below it in this table; a test enforces that.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `app` | the whole process: startup, shutdown, the admin port |
 //! | `net` | listeners, connections, frames |
-//! | [`stack`] | the order of the layers |
-//! | [`layers`] | tower layers: what applies to every request |
-//! | [`handlers`] | one handler for each Kafka API |
-//! | [`broker`] | the state and services that handlers use |
+//! | `stack` | the order of the layers |
+//! | `layers` | tower layers: what applies to every request |
+//! | `handlers` | one handler for each Kafka API |
+//! | `broker` | the state and services that handlers use |
 //! | `security` | sessions, and what their principals may do |
-//! | [`partition`] | one partition: append, read, retention, compaction |
-//! | [`metrics`] | what the process counts |
-//! | [`config`] | broker and topic configuration |
+//! | `partition` | one partition: append, read, retention, compaction |
+//! | `metrics` | what the process counts |
+//! | `config` | broker and topic configuration |
 //! | `protocol` | requests, responses and their encoding |
 
 mod app;
+#[doc(hidden)]
 pub mod broker;
+#[doc(hidden)]
 pub mod config;
+#[doc(hidden)]
 pub mod handlers;
+#[doc(hidden)]
 pub mod layers;
+#[doc(hidden)]
 pub mod metrics;
 mod net;
+#[doc(hidden)]
 pub mod partition;
 mod protocol;
 mod security;
+#[doc(hidden)]
 pub mod stack;
 
+#[doc(inline)]
 pub use admin_api::{Fault, FaultError, FaultRule, Faults};
-pub use app::gateway::{Addresses, Gateway, StartError};
+pub use app::gateway::{Addresses, Builder, Gateway, StartError};
+
+#[doc(hidden)]
 pub use app::{boot, gateway};
+#[doc(hidden)]
 pub use broker::{fetch_session, txns};
+#[doc(hidden)]
 pub use config::topic_config;
+#[doc(hidden)]
 pub use handlers::error_code;
+#[doc(hidden)]
 pub use net::{connection, frame, order, server};
+#[doc(hidden)]
 pub use protocol::{admitted, api, features, import, request_budget, response_budget, turns, wire};
 // For the `fencepost` command and the fuzz targets.
 #[doc(hidden)]

@@ -1,12 +1,25 @@
 //! Storage and runtime abstractions for the coordinator and the gateway, and their implementations.
 //!
+//! # Supported API
+//!
+//! - The store traits: [`remote::Engine`], the easier one to implement, and [`store::LogStore`].
+//!   [`memory`] is a store for tests.
+//! - The `conformance` suite, behind the feature of that name.
+//! - The [`volume::Volume`] trait.
+//! - The types of [`ids`], [`batch`] and [`runtime`] that those traits name.
+//!
+//! Items that are hidden from this documentation serve Fencepost's own crates. Those that were in a
+//! release keep compiling.
+//!
+//! # Internals
+//!
 //! | folder | holds |
 //! |---|---|
-//! | `record` | the v2 record batch: [`batch`], [`records`], [`compression`], [`control`] |
-//! | [`store`] | the log store trait, and [`offline`] access to a stopped store |
-//! | `backends` | the stores: [`journal`], `kv`, [`memory`], [`strict`], `postgres`, `s3`, [`remote`] |
+//! | `record` | the v2 record batch: [`batch`], `records`, `compression`, `control` |
+//! | [`store`] | the log store trait, and `offline` access to a stopped store |
+//! | `backends` | the stores: `journal`, `kv`, [`memory`], `strict`, `postgres`, `s3`, [`remote`] |
 //! | [`volume`] | the shared directory tree, and the only code that opens its files |
-//! | [`runtime`] | clock, randomness, tasks and threads; [`local`] identifies the host |
+//! | [`runtime`] | clock, randomness, tasks and threads; `local` identifies the host |
 //! | `conformance` | the tests that every store passes |
 //!
 //! A store knows bytes and offsets. It knows nothing of transactions or groups.
@@ -14,22 +27,33 @@
 mod backends;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
+#[doc(hidden)]
 pub mod fault;
 pub mod ids;
 mod record;
 pub mod runtime;
 pub mod store;
 #[cfg(feature = "tls")]
+#[doc(hidden)]
 pub mod tls;
 pub mod volume;
 
 #[cfg(feature = "sled")]
+#[doc(hidden)]
 pub use backends::kv;
 #[cfg(feature = "postgres")]
+#[doc(hidden)]
 pub use backends::postgres;
 #[cfg(feature = "s3")]
+#[doc(hidden)]
 pub use backends::s3;
-pub use backends::{guard, journal, memory, remote, server, strict};
-pub use record::{batch, blob, compression, control, rebuild, records};
+#[doc(hidden)]
+pub use backends::{guard, journal, server, strict};
+pub use backends::{memory, remote};
+pub use record::batch;
+#[doc(hidden)]
+pub use record::{blob, compression, control, rebuild, records};
+#[doc(hidden)]
 pub use runtime::local;
+#[doc(hidden)]
 pub use store::offline;

@@ -141,6 +141,7 @@ impl Gateway {
     ///
     /// # Errors
     /// See [`StartError`].
+    #[doc(hidden)]
     pub async fn start(config: Config) -> Result<Self, StartError> {
         Self::start_on(config, None, None).await
     }
@@ -233,11 +234,13 @@ impl Gateway {
     }
 
     /// The configuration in effect.
+    #[doc(hidden)]
     pub fn config(&self) -> &Config {
         &self.config
     }
 
     /// The broker's services, for tests that inspect internal state.
+    #[doc(hidden)]
     pub fn broker(&self) -> &Arc<Broker> {
         &self.running.broker
     }
@@ -248,11 +251,13 @@ impl Gateway {
     }
 
     /// The process's metrics.
+    #[doc(hidden)]
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.metrics
     }
 
     /// Clock, tasks, randomness.
+    #[doc(hidden)]
     pub fn env(&self) -> &Env {
         &self.env
     }
