@@ -1,6 +1,8 @@
 //! The implementations of [`crate::store::LogStore`], one module each. A new store belongs here,
-//! and must pass the conformance suite. `guard` catches a storage engine's panics during drop.
+//! and must pass the conformance suite. `embedded` holds the parts that the in-process stores
+//! share. `guard` catches a storage engine's panics during drop.
 
+mod embedded;
 pub mod guard;
 pub mod journal;
 #[cfg(feature = "sled")]
@@ -12,5 +14,4 @@ pub mod remote;
 #[cfg(feature = "s3")]
 pub mod s3;
 pub mod server;
-mod shards;
 pub mod strict;

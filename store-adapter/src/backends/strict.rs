@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
 
-use crate::backends::journal::queue::{Command, Queue, Queued, Reply, respond};
+use crate::backends::embedded::queue::{Command, Queue, Queued, Reply, respond};
 use crate::backends::memory::MemoryStore;
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;

@@ -10,13 +10,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::JournalCounters;
-use super::extents::{FileIndex, TRAILER_LEN, footer_position};
-use super::failing::ReadFailures;
-use super::file::FileId;
-use super::frame::{self, Check, FRAME_HEADER_LEN, Frame, Kind};
-use super::index::{IndexStore, stored_index};
-use super::opened::{Mark, OpenFile};
-use super::scan::{Scanner, Step};
+use super::format::extents::{FileIndex, TRAILER_LEN, footer_position};
+use super::format::file_header::FileId;
+use super::format::frame::{self, Check, FRAME_HEADER_LEN, Frame, Kind};
+use super::read::errors::ReadFailures;
+use super::read::zero_copy::{Mark, OpenFile};
+use super::recovery::local_index::{IndexStore, stored_index};
+use super::recovery::scanner::{Scanner, Step};
 use crate::ids::ShardId;
 use crate::volume::{Volume, VolumeError, VolumeFile, VolumePath};
 

@@ -7,69 +7,37 @@
 //! it still owns the shard. Only then does it publish and acknowledge them. A *log* is one
 //! partition's data in a shard. The byte layout is in docs/journal-format.md.
 //!
-//! | job | files |
+//! | module | job |
 //! |---|---|
-//! | entry points | `store`, `offline` |
-//! | format | `file`, `frame`, `payload`, `seals`, `newest` |
-//! | writing | `queue`, `writer`, `round`, `roll`, `room`, `shard`, `shard_task`, `table`, `keeper` |
-//! | reading | `reader`, `files`, `opened`, `extents`, `segments`, `walk`, `failing` |
-//! | reading in bulk | `ahead`, `through`, `pieces` |
-//! | recovery | `recovery`, `sources`, `base`, `read`, `scan`, `index`, `sled_index` |
-//! | reclaiming space | `garbage`, `rewrite`, `copying`, `join`, `windows`, `left_alone` |
-//! | compaction | `asked`, `sift`, `sifter` |
+//! | `store`, `offline` | entry points: the running store, and read-only inspection |
+//! | `shard`, `shard_task`, `catalog` | a shard's shared state, its task and its catalog of logs |
+//! | `files` | the registry of closed files, with cached handles and indexes |
+//! | `format` | the on-disk format |
+//! | `write` | the writer and its group commits |
+//! | `read` | reads, prefetching and zero-copy sends |
+//! | `recovery` | replay when a shard opens, and the local index |
+//! | `reclaim` | rewriting, merging and compacting closed files |
+//!
+//! The writer's queue and the other parts shared with the kv store are in `backends/embedded`.
 
-mod ahead;
-mod asked;
-mod base;
-mod copying;
-mod extents;
-mod failing;
-mod file;
+mod catalog;
 pub(crate) mod files;
-mod frame;
-mod garbage;
-mod index;
-mod join;
-mod keeper;
-mod left_alone;
-mod newest;
+pub(super) mod format;
 mod offline;
-mod opened;
-#[cfg(test)]
-mod opening_tests;
-mod payload;
-mod pieces;
-pub(crate) mod queue;
 mod read;
-mod reader;
+pub(super) mod reclaim;
 mod recovery;
-mod rewrite;
-mod roll;
-mod room;
-mod round;
-mod scan;
-mod seals;
-mod segments;
 mod shard;
 mod shard_task;
-mod sift;
-mod sifter;
-#[cfg(feature = "sled")]
-mod sled_index;
-mod sources;
 mod store;
-mod table;
-mod through;
-mod walk;
-mod windows;
-mod writer;
+mod write;
 
-pub use index::{IndexChange, IndexError, IndexStore, MemoryIndex};
 #[cfg(feature = "sled")]
 pub(crate) use offline::finding;
 pub use offline::{Finding, OfflineFile, OfflineLog, OfflineShard, shards};
+pub use recovery::local_index::{IndexChange, IndexError, IndexStore, MemoryIndex};
 #[cfg(feature = "sled")]
-pub use sled_index::SledIndex;
+pub use recovery::sled_index::SledIndex;
 pub use store::JournalStore;
 
 use std::collections::BTreeSet;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use super::asked::CompactionQueue;
-use super::extents::LogIndex;
 use super::files::shard_dir;
-use super::queue::Queue;
-use crate::backends::shards::QueuedShard;
+use super::format::extents::LogIndex;
+use super::reclaim::compaction_queue::CompactionQueue;
+use crate::backends::embedded::queue::Queue;
+use crate::backends::embedded::shards::QueuedShard;
 use crate::ids::{LogId, ShardId};
 use crate::store::registry::Registered;
 use crate::store::{Bounds, StoreError};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::file::FileId;
-use super::queue::Reply;
-use super::recovery::{self, OpenRequest};
+use super::format::file_header::FileId;
+use super::recovery::open_shard::{self, OpenRequest};
 use super::shard::Shard;
-use super::writer::{Writer, WriterDeps};
+use super::write::writer::{Writer, WriterDeps};
+use crate::backends::embedded::queue::Reply;
 use crate::ids::OwnerEpoch;
 use crate::store::ShardInfo;
 use crate::volume::owned::OwnedFiles;
@@ -32,7 +32,7 @@ pub(super) async fn run_shard(
         committed_lens: &committed_lens,
         flush: deps.config.flush,
     };
-    match recovery::open(&request).await {
+    match open_shard::open(&request).await {
         Ok(mut state) => {
             let dead = std::mem::take(&mut state.dead);
             let info = state.info.clone();
@@ -40,7 +40,7 @@ pub(super) async fn run_shard(
             let exists = |id: &FileId| id.shard != shard.id || deps.files.has(*id);
             deps.committed_lens.lock().retain(|id, _| exists(id));
             let writer = Writer::new(deps, shard, state);
-            super::queue::respond(opened, Ok(info));
+            crate::backends::embedded::queue::respond(opened, Ok(info));
             let reclaim = Arc::clone(&writer.reclaim);
             let rewriter = Box::pin(writer.rewriter().run());
             let name = format!("journal-space-{}", shard_id.0);
@@ -52,7 +52,7 @@ pub(super) async fn run_shard(
         }
         Err(error) => {
             shard.queue.close(&error);
-            super::queue::respond(opened, Err(error));
+            crate::backends::embedded::queue::respond(opened, Err(error));
         }
     }
 }

@@ -8,19 +8,20 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
-use super::failing::ReadFailures;
-use super::file::FileId;
+use super::JournalConfig;
 use super::files::Files;
-use super::index::IndexStore;
-use super::queue::Command;
-use super::reader::{self, ReadRange};
+use super::format::file_header::FileId;
+use super::read::bulk;
+use super::read::bulk::Demand;
+use super::read::errors::ReadFailures;
+use super::read::reader::{self, ReadRange};
+use super::recovery::local_index::IndexStore;
 use super::shard::{Log, Registry, Shard};
 use super::shard_task::run_shard;
-use super::through;
-use super::through::Demand;
-use super::writer::WriterDeps;
-use super::{JournalConfig, keeper};
-use crate::backends::shards::{Shards, Task, call_writer, submit};
+use super::write::housekeeping;
+use super::write::writer::WriterDeps;
+use crate::backends::embedded::queue::Command;
+use crate::backends::embedded::shards::{Shards, Task, call_writer, submit};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
 use crate::store::{
@@ -127,10 +128,10 @@ impl JournalStore {
             self.stop_shard(id, before, task).await;
         }
         let shard = Arc::new(Shard::new(id, self.config.queue_bytes));
-        let (jobs, queue) = mpsc::channel(keeper::JOBS_MAX);
+        let (jobs, queue) = mpsc::channel(housekeeping::JOBS_MAX);
         let needs_full = Arc::new(AtomicBool::new(true));
         let (files, clock) = (Arc::clone(&self.files), Arc::clone(&self.env.clock));
-        let housekeeping = Box::pin(keeper::run(
+        let housekeeping = Box::pin(housekeeping::run(
             files,
             clock,
             id,
@@ -202,7 +203,7 @@ impl JournalStore {
         should_scan: fn(&Demand) -> bool,
     ) -> Option<mpsc::Receiver<LogBatches>> {
         let known = |(id, from): &(LogId, i64)| Some((self.registry.get(*id)?, *from));
-        through::start(
+        bulk::start(
             &self.env,
             &self.files,
             logs.iter().filter_map(known),

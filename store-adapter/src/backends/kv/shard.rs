@@ -8,8 +8,8 @@ use tokio::sync::watch;
 
 use super::db::Db;
 use super::state::LogEntry;
-use crate::backends::journal::queue::Queue;
-use crate::backends::shards::QueuedShard;
+use crate::backends::embedded::queue::Queue;
+use crate::backends::embedded::shards::QueuedShard;
 use crate::ids::{LogId, ShardId};
 use crate::store::registry::Registered;
 use crate::store::{Bounds, Size, StoreError};

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::db::Changes;
 use super::keys::{self, BatchMeta, CHUNK_BYTES};
-use crate::backends::journal::queue::{Command, Queued, Reply, respond};
+use crate::backends::embedded::queue::{Command, Queued, Reply, respond};
 use crate::ids::{LeaderEpoch, LogId};
 use crate::store::{Append, Bounds, LogState, Op, StoreError};
 

@@ -14,8 +14,8 @@ use super::reader::{self, Job, ReadRequest, Reader};
 use super::recovery::{self, OpenRequest};
 use super::shard::{Log, Registry, Shard};
 use super::writer::{Writer, WriterDeps};
-use crate::backends::journal::queue::{Command, Reply, respond};
-use crate::backends::shards::{Shards, Task, call_writer, submit};
+use crate::backends::embedded::queue::{Command, Reply, respond};
+use crate::backends::embedded::shards::{Shards, Task, call_writer, submit};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
 use crate::store::{

@@ -15,7 +15,7 @@ use super::shard::{Log, Registry, Shard, size};
 use super::space::SpaceEstimate;
 use super::state::{GroupCommit, LogEntry, Pending, Plan, Table};
 use super::sweep::Sweep;
-use crate::backends::journal::queue::{Command, Queued, respond};
+use crate::backends::embedded::queue::{Command, Queued, respond};
 use crate::backends::journal::{FlushPolicy, owned_error, volume_error};
 use crate::ids::LogId;
 use crate::runtime::Env;

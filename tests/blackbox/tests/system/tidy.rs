@@ -191,7 +191,7 @@ fn things_appear_only_where_they_may() {
                 "store-adapter/src/volume/range",
                 "store-adapter/src/volume/system",
                 "store-adapter/src/runtime/local.rs",
-                "store-adapter/src/backends/journal/sled_index",
+                "store-adapter/src/backends/journal/recovery/sled_index",
                 "gateway/src/config",
                 // What a person names on the command line.
                 "gateway/src/bin/fencepost/",
@@ -212,14 +212,14 @@ fn things_appear_only_where_they_may() {
             ],
             &[
                 "store-adapter/src/runtime/tokio.rs",
-                "store-adapter/src/backends/journal/sled_index",
+                "store-adapter/src/backends/journal/recovery/sled_index",
             ],
         ),
         (
             "sled",
             &["sled::"],
             &[
-                "store-adapter/src/backends/journal/sled_index",
+                "store-adapter/src/backends/journal/recovery/sled_index",
                 "store-adapter/src/backends/kv/db",
             ],
         ),

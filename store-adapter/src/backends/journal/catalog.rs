@@ -1,0 +1,388 @@
+//! A shard's table of logs (its *catalogue*): each log's name, offsets and leader epoch.
+//!
+//! This module does no I/O. The writer stages changes here and applies them once they are durable,
+//! and recovery rebuilds the table by replaying group commits.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry as MapEntry;
+use std::sync::Arc;
+
+use super::format::frame::{Frame, Kind};
+use super::format::payload::CatalogueEntry;
+use super::recovery::scanner::ScannedCommit;
+use crate::ids::{LeaderEpoch, LogId};
+use crate::store::{Append, Bounds, StoreError};
+
+/// The state of one log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Entry {
+    /// The topic's name.
+    pub(crate) name: Arc<str>,
+    /// The log sequence number (LSN) of the frame that created the log.
+    pub(crate) create_lsn: u64,
+    /// The log start and end offsets.
+    pub(crate) bounds: Bounds,
+    /// The leader epoch that may write to the log.
+    pub(crate) epoch: Option<LeaderEpoch>,
+    /// The leader epoch of the last batch.
+    pub(crate) last_epoch: Option<LeaderEpoch>,
+    /// The error that keeps the log offline, if any.
+    pub(crate) corruption: Option<StoreError>,
+    /// Whether the only corruption is missing batches. Every recovery detects that again, so it is
+    /// not persisted, and restoring the missing file repairs the log.
+    pub(crate) gap_only: bool,
+}
+
+impl Entry {
+    /// A new, empty log.
+    pub(crate) fn new(name: Arc<str>, create_lsn: u64) -> Self {
+        Self {
+            name,
+            create_lsn,
+            bounds: Bounds::default(),
+            epoch: None,
+            last_epoch: None,
+            corruption: None,
+            gap_only: false,
+        }
+    }
+
+    /// Fails if the log is corrupt or `epoch` is not its current leader epoch.
+    pub(crate) fn check_epoch(&self, epoch: LeaderEpoch) -> Result<(), StoreError> {
+        if let Some(error) = &self.corruption {
+            return Err(error.clone());
+        }
+        if self.epoch == Some(epoch) {
+            Ok(())
+        } else {
+            Err(StoreError::Fenced)
+        }
+    }
+
+    /// Validates an append and advances the end offset. Changes nothing on error.
+    pub(crate) fn append(&mut self, append: &Append, max: usize) -> Result<(), StoreError> {
+        self.check_epoch(append.epoch)?;
+        if append.batch.total_len() > max {
+            return Err(StoreError::TooLarge { max });
+        }
+        let end = self.bounds.end;
+        if append.expect_end != end {
+            return Err(StoreError::EndMismatch { end });
+        }
+        let header = append.batch.header();
+        if header.base_offset != end || header.last_offset_delta < 0 {
+            return Err(StoreError::Unsupported(
+                "a batch whose offsets do not continue from the log end offset",
+            ));
+        }
+        self.bounds.end = header.last_offset().saturating_add(1);
+        self.last_epoch = Some(append.epoch);
+        Ok(())
+    }
+
+    /// Advances the log start offset. Changes nothing on error.
+    pub(crate) fn trim(&mut self, epoch: LeaderEpoch, start: i64) -> Result<(), StoreError> {
+        self.check_epoch(epoch)?;
+        let bounds = self.bounds;
+        if start > bounds.end {
+            return Err(StoreError::OutOfRange {
+                start: bounds.start,
+                end: bounds.end,
+            });
+        }
+        self.bounds.start = bounds.start.max(start);
+        Ok(())
+    }
+}
+
+/// The logs of a shard.
+pub(crate) type Table = BTreeMap<LogId, Entry>;
+
+/// An undo record: a log's previous value in [`Staged`].
+#[derive(Debug)]
+enum Undo {
+    /// The log had no staged change.
+    Unchanged,
+    /// The staged bounds, epoch and last epoch, which are the only fields that change in place.
+    /// Every append takes this path, so it avoids cloning the entry.
+    Fields(Bounds, Option<LeaderEpoch>, Option<LeaderEpoch>),
+    /// The whole staged entry, or `None` for a staged deletion.
+    Changed(Option<Entry>),
+}
+
+/// An overlay of changes to a [`Table`] that are not durable yet. Changes are staged in *groups*,
+/// each of which is kept or undone as a whole.
+#[derive(Debug, Default)]
+pub(crate) struct Staged {
+    changed: BTreeMap<LogId, Option<Entry>>,
+    /// The undo log for the current group.
+    undo: Vec<(LogId, Undo)>,
+}
+
+impl Staged {
+    /// The log's entry with the staged changes applied.
+    pub(crate) fn get<'a>(&'a self, table: &'a Table, log: LogId) -> Option<&'a Entry> {
+        match self.changed.get(&log) {
+            Some(changed) => changed.as_ref(),
+            None => table.get(&log),
+        }
+    }
+
+    /// Returns the log's staged entry. Change only its bounds and epochs, because
+    /// [`Staged::undo_group`] restores only those.
+    pub(crate) fn change(&mut self, table: &Table, log: LogId) -> Result<&mut Entry, StoreError> {
+        let (changed, before) = match self.changed.entry(log) {
+            MapEntry::Occupied(occupied) => {
+                let staged = occupied.into_mut();
+                let entry = staged.as_ref().ok_or(StoreError::NotFound)?;
+                let before = Undo::Fields(entry.bounds, entry.epoch, entry.last_epoch);
+                (staged, before)
+            }
+            MapEntry::Vacant(place) => {
+                let entry = table.get(&log).cloned().ok_or(StoreError::NotFound)?;
+                (place.insert(Some(entry)), Undo::Unchanged)
+            }
+        };
+        self.undo.push((log, before));
+        changed.as_mut().ok_or(StoreError::NotFound)
+    }
+
+    /// Creates (`Some`) or deletes (`None`) a log.
+    pub(crate) fn set(&mut self, log: LogId, entry: Option<Entry>) {
+        let before = self.changed.insert(log, entry);
+        let before = before.map_or(Undo::Unchanged, Undo::Changed);
+        self.undo.push((log, before));
+    }
+
+    /// Accepts the current group of changes.
+    pub(crate) fn keep_group(&mut self) {
+        self.undo.clear();
+    }
+
+    /// Rolls back the current group of changes.
+    pub(crate) fn undo_group(&mut self) {
+        while let Some((log, before)) = self.undo.pop() {
+            match before {
+                Undo::Unchanged => {
+                    self.changed.remove(&log);
+                }
+                Undo::Fields(bounds, epoch, last_epoch) => {
+                    if let Some(Some(entry)) = self.changed.get_mut(&log) {
+                        (entry.bounds, entry.epoch) = (bounds, epoch);
+                        entry.last_epoch = last_epoch;
+                    }
+                }
+                Undo::Changed(entry) => {
+                    self.changed.insert(log, entry);
+                }
+            }
+        }
+    }
+
+    /// Sets a new log's creation LSN, which is known only once its frame has a position.
+    pub(crate) fn set_create_lsn(&mut self, log: LogId, lsn: u64) {
+        if let Some(Some(entry)) = self.changed.get_mut(&log) {
+            entry.create_lsn = lsn;
+        }
+    }
+
+    /// The changed logs and their end offsets, as listed in the commit frame.
+    pub(crate) fn ends(&self) -> Vec<(LogId, i64)> {
+        let ends = self.changed.iter();
+        ends.filter_map(|(log, entry)| Some((*log, entry.as_ref()?.bounds.end)))
+            .collect()
+    }
+
+    /// The logs that changed.
+    pub(crate) fn logs(&self) -> impl Iterator<Item = &LogId> {
+        self.changed.keys()
+    }
+
+    /// The changes, sorted by log. `None` marks a deleted log.
+    pub(crate) fn into_changes(self) -> BTreeMap<LogId, Option<Entry>> {
+        self.changed
+    }
+}
+
+/// Rebuilds the table from group commits. An inconsistency marks only the affected logs as corrupt.
+#[derive(Debug)]
+pub(crate) struct Replay {
+    /// The table as replayed so far.
+    pub(crate) table: Table,
+    /// Logs whose last batches may be lost, with the error to report unless a later frame confirms
+    /// their end offset.
+    suspects: BTreeMap<LogId, StoreError>,
+    /// The entries read so far from a checkpoint that spans several frames.
+    parts: Vec<CatalogueEntry>,
+    parts_seen: i64,
+}
+
+impl Replay {
+    /// Starts with an empty table.
+    pub(crate) fn new() -> Self {
+        Self {
+            table: Table::new(),
+            suspects: BTreeMap::new(),
+            parts: Vec::new(),
+            parts_seen: 0,
+        }
+    }
+
+    /// Applies a group commit from the file at `path`. `lsn` is the LSN of the file's position 0.
+    pub(crate) fn apply_commit(&mut self, apply_commit: &ScannedCommit, path: &str, lsn: u64) {
+        for found in &apply_commit.frames {
+            let at = lsn.saturating_add(found.position);
+            self.frame(&found.frame, &found.payload, path, at);
+        }
+        for frame in &apply_commit.bad_batches {
+            let what = format!("the batch at offset {} is corrupt", frame.base);
+            self.mark_corrupt(frame.log, frame.last().saturating_add(1), path, &what);
+        }
+        match (&apply_commit.ends, apply_commit.corrupt_at) {
+            (Some(ends), _) => {
+                for (log, end) in ends {
+                    let known_end = self.table.get(log).map(|entry| entry.bounds.end);
+                    if known_end != Some(*end) {
+                        self.mark_corrupt(*log, *end, path, "a batch is missing");
+                    }
+                    self.suspects.remove(log);
+                }
+            }
+            (None, Some(at)) => {
+                let why = format!("batches may have been lost at byte {at}");
+                for log in self.table.keys() {
+                    self.suspects.insert(*log, corrupt(path, &why));
+                }
+            }
+            (None, None) => {}
+        }
+    }
+
+    /// Returns the table, with the logs that may have lost batches marked as corrupt.
+    pub(crate) fn finish(mut self) -> Table {
+        for (log, error) in self.suspects {
+            if let Some(entry) = self.table.get_mut(&log) {
+                entry.corruption.get_or_insert(error);
+            }
+        }
+        self.table
+    }
+
+    fn frame(&mut self, frame: &Frame, payload: &[u8], path: &str, lsn: u64) {
+        let log = frame.log;
+        match frame.kind {
+            Kind::Create => {
+                let name = String::from_utf8_lossy(payload);
+                let entry = Entry::new(Arc::from(name), lsn);
+                self.table.entry(log).or_insert(entry);
+            }
+            Kind::Delete => {
+                self.table.remove(&log);
+                self.suspects.remove(&log);
+            }
+            Kind::Append => self.append(frame, path),
+            Kind::Fence => {
+                if let Some(entry) = self.table.get_mut(&log) {
+                    entry.epoch = entry.epoch.max(Some(frame.epoch));
+                }
+            }
+            Kind::Trim => {
+                if let Some(entry) = self.table.get_mut(&log) {
+                    entry.bounds.start = entry.bounds.start.max(frame.base);
+                }
+            }
+            Kind::Checkpoint => self.checkpoint(frame, payload),
+            Kind::Commit | Kind::Footer => {}
+        }
+    }
+
+    fn append(&mut self, frame: &Frame, path: &str) {
+        let end = frame.last().saturating_add(1);
+        match self.table.get_mut(&frame.log) {
+            Some(entry) if entry.bounds.end == frame.base => {
+                entry.bounds.end = end;
+                entry.last_epoch = Some(frame.epoch);
+                self.suspects.remove(&frame.log);
+            }
+            _ => {
+                let what = format!("batches are missing before offset {}", frame.base);
+                self.mark_corrupt(frame.log, end, path, &what);
+            }
+        }
+    }
+
+    fn checkpoint(&mut self, frame: &Frame, mut payload: &[u8]) {
+        if frame.base == 0 {
+            self.parts.clear();
+            self.parts_seen = 0;
+        } else if frame.base != self.parts_seen {
+            // An earlier frame of this checkpoint is lost, so the table would be missing logs.
+            self.parts_seen = 0;
+            return;
+        }
+        while let Some(entry) = CatalogueEntry::decode(&mut payload) {
+            self.parts.push(entry);
+        }
+        self.parts_seen += 1;
+        if frame.last_delta != 0 {
+            return;
+        }
+        self.parts_seen = 0;
+        self.table = std::mem::take(&mut self.parts)
+            .into_iter()
+            .map(|part| (part.log, from_catalogue(part)))
+            .collect();
+        self.suspects.clear();
+    }
+
+    fn mark_corrupt(&mut self, log: LogId, end: i64, path: &str, what: &str) {
+        let entry = self
+            .table
+            .entry(log)
+            .or_insert_with(|| Entry::new(Arc::from(""), 0));
+        entry.bounds.end = entry.bounds.end.max(end);
+        entry.corruption.get_or_insert_with(|| corrupt(path, what));
+    }
+}
+
+fn corrupt(path: &str, why: &str) -> StoreError {
+    StoreError::Corrupt {
+        path: path.to_owned(),
+        why: why.to_owned(),
+    }
+}
+
+/// Converts an entry from its stored form.
+pub(crate) fn from_catalogue(part: CatalogueEntry) -> Entry {
+    Entry {
+        name: Arc::from(part.name),
+        create_lsn: part.create_lsn,
+        bounds: Bounds {
+            start: part.start,
+            end: part.end,
+        },
+        epoch: part.epoch,
+        last_epoch: part.last_epoch,
+        corruption: part.corrupt.then(|| {
+            corrupt(
+                "the shard's journal",
+                "an earlier recovery found it corrupt",
+            )
+        }),
+        gap_only: false,
+    }
+}
+
+/// Converts an entry to its stored form.
+pub(crate) fn to_catalogue(log: LogId, entry: &Entry) -> CatalogueEntry {
+    CatalogueEntry {
+        log,
+        create_lsn: entry.create_lsn,
+        start: entry.bounds.start,
+        end: entry.bounds.end,
+        epoch: entry.epoch,
+        last_epoch: entry.last_epoch,
+        corrupt: entry.corruption.is_some() && !entry.gap_only,
+        name: entry.name.to_string(),
+    }
+}

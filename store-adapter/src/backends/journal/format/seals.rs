@@ -1,0 +1,49 @@
+//! Computes the *seals*: the final lengths that recovery records for all earlier journal files.
+//!
+//! When a process reopens a shard, this includes files of its own epoch. The header that records
+//! such a file's length may be in an abandoned file, whose deletion a file server may still
+//! execute.
+
+use std::collections::BTreeMap;
+
+use super::file_header::FileId;
+use crate::backends::journal::catalog::Table;
+use crate::backends::journal::recovery::file_scan::FileScan;
+use crate::backends::journal::recovery::source_files::Source;
+
+/// The seals that replace `before`. `own` is the new writer's file, and `table` is the catalog
+/// recovered from `sources`.
+///
+/// While a log is corrupt, an operator may restore files. All known lengths are then kept, and a
+/// file is not sealed merely at the length that could be read: that length may miss truncated data,
+/// or include a failed group commit.
+pub(crate) fn compute(
+    before: &BTreeMap<String, u64>,
+    own: FileId,
+    (sources, scans): (&[Source], &[FileScan]),
+    table: &Table,
+) -> BTreeMap<String, u64> {
+    if table.values().all(|entry| entry.corruption.is_none()) {
+        return scans
+            .iter()
+            .map(|scan| (scan.id.name(), scan.closed.len))
+            .collect();
+    }
+    let mut seals = before.clone();
+    // An abandoned file may have had the same name.
+    seals.remove(&own.name());
+    for scan in scans {
+        let at = sources.binary_search_by_key(&scan.id, |source| source.id);
+        let Some(source) = at.ok().and_then(|at| sources.get(at)) else {
+            continue;
+        };
+        if scan.closed.footer || source.last_of_epoch {
+            seals.entry(scan.id.name()).or_insert(scan.closed.len);
+        }
+        let previous_len = source.header.map(|header| header.previous_len);
+        if let (Some(seq), Some(len @ 1..)) = (scan.id.seq.checked_sub(1), previous_len) {
+            seals.entry(FileId { seq, ..scan.id }.name()).or_insert(len);
+        }
+    }
+    seals
+}

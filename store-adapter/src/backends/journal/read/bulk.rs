@@ -1,0 +1,206 @@
+//! Reads many logs in one sequential pass over their journal files. Reading log by log would cost
+//! one read per batch, and load each file's index once per log.
+//!
+//! Errors are not returned. The caller reads any missing batches log by log, which reports them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+
+use super::reader::bounds_for;
+use crate::backends::journal::files::Files;
+use crate::backends::journal::format::extents::{Extent, from_offset};
+use crate::backends::journal::format::file_header::FileId;
+use crate::backends::journal::format::frame::Kind;
+use crate::backends::journal::recovery::scanner::{ScannedFrame, Scanner, Step};
+use crate::backends::journal::shard::Log;
+use crate::ids::LogId;
+use crate::runtime::Env;
+use crate::store::{LogBatches, StoredBatch};
+use crate::volume::VolumeError;
+
+/// Number of group commits that may be buffered for the receiver.
+const BUFFERED_COMMITS: usize = 4;
+/// [`Demand::has_many_logs`] reads a whole file if at least this many logs need it.
+const LOGS_MIN: usize = 16;
+/// [`Demand::is_dense`] reads a whole file if that costs at most this many bytes per needed byte.
+const READ_PER_WANTED_MAX: u64 = 4;
+
+/// How much of one file the requested logs need in total.
+#[derive(Debug, Default)]
+pub(crate) struct Demand {
+    logs: usize,
+    bytes: u64,
+    /// The file's length. For the active file, the end of the needed data.
+    len: u64,
+}
+
+impl Demand {
+    pub(crate) fn has_many_logs(&self) -> bool {
+        self.logs >= LOGS_MIN
+    }
+
+    pub(crate) fn is_dense(&self) -> bool {
+        self.logs > 1 && self.bytes.saturating_mul(READ_PER_WANTED_MAX) >= self.len
+    }
+}
+
+/// A file, one log's byte count in it, and the end position of those bytes (0 in a closed file).
+type Part = (FileId, u64, u64);
+
+/// The offset range still to be read from one log.
+#[derive(Debug)]
+struct OffsetRange {
+    /// The offset that the next batch must contain.
+    next: i64,
+    /// The end offset, exclusive.
+    upto: i64,
+}
+
+/// The offset ranges to read, and the files to scan for them.
+#[derive(Debug)]
+struct Plan {
+    logs: BTreeMap<LogId, OffsetRange>,
+    files: BTreeSet<FileId>,
+}
+
+impl Plan {
+    /// Plans to read the durable batches of each log, from its given offset up to its first file
+    /// that is not worth reading whole.
+    fn new(
+        files: &Files,
+        logs: impl Iterator<Item = (Arc<Log>, i64)>,
+        should_scan: fn(&Demand) -> bool,
+    ) -> Self {
+        let logs: Vec<_> = logs.map(|(log, next)| locate_range(&log, next)).collect();
+        let mut demands: BTreeMap<FileId, Demand> = BTreeMap::new();
+        for (file, bytes, end) in logs.iter().flat_map(|(_, _, parts)| parts) {
+            let demand = demands.entry(*file).or_default();
+            demand.logs += 1;
+            demand.bytes = demand.bytes.saturating_add(*bytes);
+            demand.len = demand.len.max(*end);
+        }
+        demands.retain(|file, demand| {
+            demand.len = demand.len.max(files.closed_len(*file));
+            should_scan(demand)
+        });
+        let mut plan = Self {
+            logs: BTreeMap::new(),
+            files: BTreeSet::new(),
+        };
+        for (log, range, files) in logs {
+            let files = files.into_iter().map(|(file, ..)| file);
+            let files: Vec<_> = files
+                .take_while(|file| demands.contains_key(file))
+                .collect();
+            if !files.is_empty() {
+                plan.files.extend(files);
+                plan.logs.insert(log, range);
+            }
+        }
+        plan
+    }
+
+    /// Returns the frame's batch if it is the next one needed for its log.
+    fn take(&mut self, found: &ScannedFrame) -> Option<(LogId, StoredBatch)> {
+        let frame = found.frame;
+        let range = self.logs.get_mut(&frame.log)?;
+        let next = (frame.base..=frame.last()).contains(&range.next);
+        if frame.kind != Kind::Append || !next || frame.last() >= range.upto {
+            return None;
+        }
+        range.next = frame.last().saturating_add(1);
+        Some((frame.log, batch(found)?))
+    }
+}
+
+/// Returns a log's offset range to read, and the files that hold it.
+fn locate_range(log: &Log, next: i64) -> (LogId, OffsetRange, Vec<Part>) {
+    let upto = log.bounds.borrow().end;
+    let index = log.index.read();
+    let sealed = index.sealed.at_offset(next);
+    let sealed = sealed.map(|segment| (segment.file, segment.bytes_from(next), 0));
+    let extents = from_offset(&index.active, next);
+    let bytes = extents.iter().map(|extent| u64::from(extent.bytes)).sum();
+    let end = extents.last().map_or(0, Extent::end);
+    let active = index.active_file.map(|file| (file, bytes, end));
+    let files = sealed.chain(active).collect();
+    (log.id, OffsetRange { next, upto }, files)
+}
+
+/// The batch in an append frame. The frame may also cover earlier offsets that compaction removed,
+/// so the base offset comes from the batch.
+fn batch(found: &ScannedFrame) -> Option<StoredBatch> {
+    let bytes = found.payload.clone();
+    if bytes.len() != found.frame.payload_len as usize {
+        return None;
+    }
+    Some(StoredBatch {
+        base_offset: i64::from_be_bytes(*bytes.first_chunk::<8>()?),
+        last_offset: found.frame.last(),
+        append_ms: found.frame.append_ms,
+        bytes,
+    })
+}
+
+/// Starts a task that reads the durable batches of each log from its given offset. Returns `None`
+/// if `is_worth_copying` selects no file, so that reading log by log is just as cheap.
+pub(crate) fn start(
+    env: &Env,
+    files: &Arc<Files>,
+    logs: impl Iterator<Item = (Arc<Log>, i64)>,
+    should_scan: fn(&Demand) -> bool,
+) -> Option<mpsc::Receiver<LogBatches>> {
+    let logs = logs.filter(|(log, from)| bounds_for(log, *from).is_ok());
+    let plan = Plan::new(files, logs, should_scan);
+    if plan.files.is_empty() {
+        return None;
+    }
+    let (batches, receiver) = mpsc::channel(BUFFERED_COMMITS);
+    let task = run(Arc::clone(files), plan, batches);
+    // The task ends when the plan is done or the receiver is dropped.
+    drop(env.runtime.spawn_io("journal-through", Box::pin(task)));
+    Some(receiver)
+}
+
+/// Sends the planned batches, in offset order per log, until done or the receiver is dropped.
+async fn run(files: Arc<Files>, mut plan: Plan, batches: mpsc::Sender<LogBatches>) {
+    for file in plan.files.clone() {
+        match read(&files, file, &mut plan, &batches).await {
+            Ok(true) => {}
+            Ok(false) => return,
+            Err(error) => tracing::debug!(
+                %error,
+                "bulk read failed; falling back to per-log reads"
+            ),
+        }
+    }
+}
+
+/// Scans one file. Returns false if the receiver was dropped.
+async fn read(
+    files: &Files,
+    id: FileId,
+    plan: &mut Plan,
+    batches: &mpsc::Sender<LogBatches>,
+) -> Result<bool, VolumeError> {
+    let closed = files.closed_file(id);
+    let file = files.handle(id).await?;
+    let (limit, exact) = match closed {
+        Some(closed) => (closed.len, true),
+        None => (file.size().await?, false),
+    };
+    let mut scanner = Scanner::new(&*file, id.seed(), limit, exact).keeping_batches();
+    while let Step::Commit(commit) = scanner.next().await? {
+        if commit.corrupt_at.is_some() {
+            break;
+        }
+        let found = commit.frames.iter();
+        let planned: LogBatches = found.filter_map(|found| plan.take(found)).collect();
+        if !planned.is_empty() && batches.send(planned).await.is_err() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

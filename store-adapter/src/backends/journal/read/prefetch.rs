@@ -1,0 +1,125 @@
+//! Read-ahead for a log whose batches are interleaved with those of other logs.
+//!
+//! The kernel reads ahead only for sequential access, so each scattered batch would cost a separate
+//! wait for the disk. This module prefetches them together: first the batches of the current read
+//! and, after its response, those of the next reads.
+
+use std::ops::Range;
+
+use super::extract_batches::ReadState;
+use super::reader::GAP_MAX;
+use crate::backends::journal::files::Files;
+use crate::backends::journal::format::extents::{Extent, from_offset};
+use crate::backends::journal::shard::Log;
+use crate::volume::{FileRange, VolumeFile};
+
+/// Limit on the bytes of one prefetch.
+const BYTES_MAX: u64 = 8 << 20;
+/// Limit on the extents of one prefetch.
+const EXTENTS_MAX: usize = 256;
+/// Number of further reads of the same size to prefetch.
+const READS_AHEAD: u64 = 3;
+
+/// Prefetches the part of `extents` that this read needs, unless that has been done already.
+pub(super) fn read_ahead(file: &dyn VolumeFile, extents: &[Extent], state: &mut ReadState) {
+    if state.next >= state.prefetched {
+        state.prefetched = prefetch(file, extents, state.max_bytes as u64);
+    }
+}
+
+/// Prefetches the batches after offset `last` from a closed file, while the client is busy.
+pub(super) fn prefetch_next(
+    files: &Files,
+    log: &Log,
+    last: Option<i64>,
+    max_bytes: usize,
+) -> Option<()> {
+    let next = last?.saturating_add(1);
+    let segment = log.index.read().sealed.at_offset(next).next()?;
+    let index = files.cached_index(segment.file)?;
+    let opened = files.cached_handle(segment.file).ok()?;
+    let extents = from_offset(index.logs.get(&log.id)?, next);
+    prefetch(
+        &*opened.file,
+        extents,
+        READS_AHEAD.saturating_mul(max_bytes as u64),
+    );
+    Some(())
+}
+
+/// Prefetches the first `wanted` bytes unless their end is cached. Returns the offset after them.
+fn prefetch(file: &dyn VolumeFile, extents: &[Extent], wanted: u64) -> i64 {
+    let (parts, next) = scattered_ranges(extents, wanted);
+    let ranges = parts
+        .into_iter()
+        .filter_map(|part| file.range(part.start, usize::try_from(part.end - part.start).ok()?));
+    FileRange::read_ahead_if_cold(ranges);
+    next
+}
+
+/// Returns the file ranges that hold the first `wanted` bytes of `extents`, and the offset after
+/// them. A single range is omitted, because one read covers it.
+fn scattered_ranges(extents: &[Extent], wanted: u64) -> (Vec<Range<u64>>, i64) {
+    let mut parts: Vec<Range<u64>> = Vec::new();
+    let (mut own_bytes, mut total_bytes, mut next_offset) = (0, 0, 0);
+    for extent in extents.iter().take(EXTENTS_MAX) {
+        if own_bytes >= wanted || total_bytes >= BYTES_MAX {
+            break;
+        }
+        let more = parts
+            .last_mut()
+            .and_then(|part| extent.extend_range(part, GAP_MAX));
+        total_bytes += more.unwrap_or_else(|| {
+            parts.push(extent.position..extent.end());
+            u64::from(extent.span)
+        });
+        own_bytes += u64::from(extent.bytes);
+        next_offset = extent.last.saturating_add(1);
+    }
+    if parts.len() == 1 {
+        parts.clear();
+    }
+    (parts, next_offset)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn evenly_spaced(step: u32, span: u32) -> Vec<Extent> {
+        let extent = |n: u32| Extent {
+            position: u64::from(n) * u64::from(step),
+            span,
+            bytes: span,
+            base: n.into(),
+            last: n.into(),
+            max_timestamp: 0,
+        };
+        (0..1_000).map(extent).collect()
+    }
+
+    #[test]
+    fn scattered_extents_are_prefetched_within_limits() {
+        let parts = vec![0..100, 500_000..500_100, 1_000_000..1_000_100];
+        assert_eq!(
+            scattered_ranges(&evenly_spaced(500_000, 100), 250),
+            (parts, 3)
+        );
+        assert_eq!(
+            scattered_ranges(&evenly_spaced(200, 100), 250),
+            (Vec::new(), 3)
+        );
+        assert_eq!(
+            scattered_ranges(&evenly_spaced(500_000, 100), u64::MAX)
+                .0
+                .len(),
+            256
+        );
+        assert_eq!(
+            scattered_ranges(&evenly_spaced(4 << 20, 1 << 20), u64::MAX)
+                .0
+                .len(),
+            8
+        );
+    }
+}

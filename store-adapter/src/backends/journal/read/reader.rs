@@ -1,0 +1,515 @@
+//! Serves reads and timestamp lookups: finds extents in the index; [`Extractor`] validates their
+//! frames.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use tokio::sync::{mpsc, oneshot};
+
+use super::errors::read_error;
+use super::extract_batches::{Extractor, ReadState};
+use super::offset_ranges::pieces;
+use super::prefetch::{prefetch_next, read_ahead};
+use super::zero_copy::OpenFile;
+use crate::backends::embedded::queue::{Reply, respond};
+use crate::backends::journal::files::{Files, path};
+use crate::backends::journal::format::extents::{
+    Extent, FileIndex, Location, SPAN_MAX, from_offset,
+};
+use crate::backends::journal::format::file_header::FileId;
+use crate::backends::journal::shard::Log;
+use crate::store::{Bounds, FetchedBatch, Piece, StoreError, StoredBatch};
+
+/// Queue capacity of one reader task. When the queue is full, callers wait.
+pub(crate) const JOBS_MAX: usize = 256;
+/// A read takes no more extents once it has this many bytes.
+const READ_MAX: u64 = 4 << 20;
+/// Minimum target size of a read, in bytes.
+const READ_MIN: u64 = 64 << 10;
+/// Two extents share a read if at most this many bytes of other logs separate them.
+pub(super) const GAP_MAX: u64 = 64 << 10;
+/// Maximum number of the active file's extents considered for one read.
+const EXTENTS_MAX: usize = 256;
+/// Maximum number of retries when a concurrent rewrite moves the data.
+pub(crate) const RETRIES_MAX: u32 = 8;
+
+/// A range to read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReadRange {
+    /// The first offset to read.
+    pub(crate) from: i64,
+    /// Limit on the total size of the returned batches.
+    pub(crate) max_bytes: usize,
+    /// The end offset, exclusive.
+    pub(crate) upto: i64,
+    /// Whether `max_bytes` applies even to the first batch.
+    pub(crate) strict: bool,
+    /// The current time, if the batches are only forwarded to a client. Large batches that were
+    /// recently CRC-checked are then returned as file ranges, without a read (`INV-S4`).
+    pub(crate) zero_copy: Option<Duration>,
+}
+
+/// A request to a reader task.
+#[derive(Debug)]
+pub(crate) enum Job {
+    /// Reads the batches in a range.
+    Read(Arc<Log>, ReadRange, Reply<Vec<FetchedBatch>>),
+    /// Finds the first batch, from an offset on, that reaches a timestamp.
+    Find(Arc<Log>, i64, i64, Reply<Option<StoredBatch>>),
+    /// Lists pieces from an offset on, until they total the given number of bytes.
+    Pieces(Arc<Log>, i64, u64, Reply<Vec<Piece>>),
+}
+
+/// Runs a reader task until its queue is closed.
+pub(crate) async fn run(files: Arc<Files>, mut jobs: mpsc::Receiver<Job>) {
+    while let Some(job) = jobs.recv().await {
+        match job {
+            Job::Read(log, range, reply) => {
+                if !reply.is_closed() {
+                    let read = read(&files, &log, range).await;
+                    let last = read
+                        .iter()
+                        .flatten()
+                        .next_back()
+                        .map(FetchedBatch::last_offset);
+                    respond(reply, read);
+                    prefetch_next(&files, &log, last, range.max_bytes);
+                }
+            }
+            Job::Find(log, from, time, reply) => {
+                if !reply.is_closed() {
+                    respond(reply, find(&files, &log, from, time).await);
+                }
+            }
+            Job::Pieces(log, from, bytes, reply) => {
+                if !reply.is_closed() {
+                    respond(reply, pieces(&files, &log, from, bytes).await);
+                }
+            }
+        }
+    }
+}
+
+/// Sends a job and waits for its outcome.
+pub(crate) async fn request<T>(
+    jobs: &mpsc::Sender<Job>,
+    job: impl FnOnce(Reply<T>) -> Job,
+) -> Result<T, StoreError> {
+    let closed = || StoreError::Offline("the store is closed".to_owned());
+    let (reply, outcome) = oneshot::channel();
+    jobs.send(job(reply)).await.map_err(|_| closed())?;
+    outcome.await.map_err(|_| closed())?
+}
+
+/// Returns the log's start and end offsets, or `OutOfRange` if `from` is outside them.
+pub(crate) fn bounds_for(log: &Log, from: i64) -> Result<Bounds, StoreError> {
+    log.check()?;
+    let bounds = *log.bounds.borrow();
+    if from < bounds.start || from > bounds.end {
+        return Err(StoreError::OutOfRange {
+            start: bounds.start,
+            end: bounds.end,
+        });
+    }
+    Ok(bounds)
+}
+
+pub(crate) async fn read(
+    files: &Files,
+    log: &Log,
+    range: ReadRange,
+) -> Result<Vec<FetchedBatch>, StoreError> {
+    let mut state = ReadState::new(range, bounds_for(log, range.from)?);
+    while !state.is_full() {
+        match read_more(files, log, &mut state).await {
+            Ok(()) => {}
+            // Return the batches read before the error.
+            Err(_) if !state.batches.is_empty() => break,
+            Err(error) => {
+                // The log start offset may have advanced meanwhile.
+                bounds_for(log, range.from)?;
+                return Err(error);
+            }
+        }
+    }
+    Ok(state.batches)
+}
+
+/// The zero-copy fast path, which needs no reader task. Returns `None` unless the whole range can
+/// be returned as file ranges without disk access.
+pub(crate) fn try_zero_copy(
+    files: &Files,
+    log: &Log,
+    range: ReadRange,
+) -> Option<Vec<FetchedBatch>> {
+    range.zero_copy?;
+    let mut state = ReadState::new(range, bounds_for(log, range.from).ok()?);
+    while !state.is_full() {
+        let place = log.index.read().locate(state.next, EXTENTS_MAX)?;
+        let index;
+        let (file, extents) = match &place {
+            Location::Active(file, extents) => (*file, &extents[..]),
+            Location::Sealed(segment) => {
+                index = files.cached_index(segment.file)?;
+                let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
+                (segment.file, from_offset(extents, state.next))
+            }
+        };
+        let opened = files.cached_handle(file).ok()?;
+        if !state.push_ranges(log.id, &opened, extents) {
+            if !state.is_too_large(extents.first()?) {
+                return None;
+            }
+            break;
+        }
+    }
+    Some(state.batches)
+}
+
+async fn read_more(files: &Files, log: &Log, state: &mut ReadState) -> Result<(), StoreError> {
+    let place = log.index.read().locate(state.next, EXTENTS_MAX);
+    let outcome = read_from(files, log, state, place.as_ref()).await;
+    if outcome.is_err() && state.retries < RETRIES_MAX && is_deleted(files, place.as_ref()) {
+        // The data was deleted or moved to another file meanwhile.
+        bounds_for(log, state.next)?;
+        state.retries += 1;
+        return Ok(());
+    }
+    outcome
+}
+
+/// Whether `place` is in a closed file that has since been removed.
+pub(crate) fn is_deleted(files: &Files, place: Option<&Location>) -> bool {
+    matches!(place, Some(Location::Sealed(segment)) if !files.has(segment.file))
+}
+
+async fn read_from(
+    files: &Files,
+    log: &Log,
+    state: &mut ReadState,
+    place: Option<&Location>,
+) -> Result<(), StoreError> {
+    let index;
+    let (file, version, extents) = match place {
+        Some(Location::Active(file, extents)) => (*file, 0, &extents[..]),
+        Some(Location::Sealed(segment)) if segment.base <= state.next => {
+            let (version, found) = index_of(files, segment.file).await?;
+            index = found;
+            let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
+            (segment.file, version, from_offset(extents, state.next))
+        }
+        _ => return Err(missing(log, state.next)),
+    };
+    let handle = match state.zero_copy {
+        Some(_) => Some(opened(files, file).await?),
+        None => None,
+    };
+    if let Some(opened) = &handle
+        && state.push_ranges(log.id, opened, extents)
+    {
+        return Ok(());
+    }
+    let zero_copy = |rest: &[Extent]| {
+        let handle = handle.as_ref();
+        handle.is_some_and(|opened| state.can_zero_copy(log.id, opened, rest))
+    };
+    let (position, len) = match plan_read(extents, state, zero_copy) {
+        ReadPlan::Read(position, len) => (position, len),
+        ReadPlan::OverLimit => {
+            state.upto = state.next;
+            return Ok(());
+        }
+        ReadPlan::Missing => return Err(missing(log, state.next)),
+    };
+    let before = (state.next, state.batches.len());
+    let opened = opened(files, file).await?;
+    if matches!(place, Some(Location::Sealed(_))) {
+        read_ahead(&*opened.file, extents, state);
+    }
+    let bytes = read_at(files, (file, &opened), position, len).await?;
+    Extractor::new(log.id, file.seed(), position, &bytes).extract(state);
+    opened.mark(state.marks.drain(..));
+    let (before, count) = before;
+    let new = state.batches.get_mut(count..).unwrap_or_default();
+    copy_if_sparse(new, bytes.len());
+    if state.next == before && !state.is_full() {
+        // A rewrite omits batches below the log start offset, which may have advanced.
+        bounds_for(log, state.next)?;
+        if files.version(file) == (version, false) {
+            return Err(corrupt(files, file, position, state.next));
+        }
+        // The file was rewritten, so the batch has moved.
+        state.retries += 1;
+        if state.retries > RETRIES_MAX {
+            return Err(if files.is_in_doubt(file) {
+                corrupt(files, file, position, state.next)
+            } else {
+                rewriting(file)
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Returns a closed file's version, which changes with each rewrite, and the matching index.
+pub(crate) async fn index_of(
+    files: &Files,
+    file: FileId,
+) -> Result<(u32, Arc<FileIndex>), StoreError> {
+    for _ in 0..RETRIES_MAX {
+        let (version, _) = files.version(file);
+        let index = files.index(file).await;
+        let index = match index {
+            Ok(index) => index,
+            Err(error) => return Err(read_error(files, file, &error).await),
+        };
+        if files.version(file).0 == version {
+            return Ok((version, index));
+        }
+    }
+    Err(rewriting(file))
+}
+
+fn rewriting(file: FileId) -> StoreError {
+    StoreError::Unavailable(format!("{}: the file is being rewritten", path(file)))
+}
+
+/// Copies the batches out of the `len`-byte read buffer if they use less than half of it. Slices
+/// would pin the whole buffer, while callers account only for the batches' own bytes.
+fn copy_if_sparse(batches: &mut [FetchedBatch], len: usize) {
+    fn read(batch: &mut FetchedBatch) -> Option<&mut Bytes> {
+        match batch {
+            FetchedBatch::Read(batch) => Some(&mut batch.bytes),
+            FetchedBatch::File { .. } => None,
+        }
+    }
+    let used = batches.iter_mut().filter_map(read).map(|bytes| bytes.len());
+    let used: usize = used.sum();
+    if used >= len / 2 {
+        return;
+    }
+    let mut copy = BytesMut::with_capacity(used);
+    for bytes in batches.iter_mut().filter_map(read) {
+        copy.extend_from_slice(bytes);
+    }
+    let mut copy = copy.freeze();
+    for bytes in batches.iter_mut().filter_map(read) {
+        *bytes = copy.split_to(bytes.len());
+    }
+}
+
+/// The part of a file to read.
+enum ReadPlan {
+    /// Read at this position, with this length.
+    Read(u64, usize),
+    /// Read nothing, because the next batch exceeds the size limit.
+    OverLimit,
+    /// The index has no usable extent.
+    Missing,
+}
+
+/// Chooses the byte range to read. It ends where `pays` finds extents that can be sent unread.
+fn plan_read(
+    extents: &[Extent],
+    state: &ReadState,
+    zero_copy: impl Fn(&[Extent]) -> bool,
+) -> ReadPlan {
+    let Some(first) = extents.first() else {
+        return ReadPlan::Missing;
+    };
+    if state.is_too_large(first) {
+        return ReadPlan::OverLimit;
+    }
+    let wanted = state.max_bytes.saturating_sub(state.bytes) as u64;
+    let wanted = wanted.clamp(READ_MIN, READ_MAX);
+    let mut end = first.end();
+    let mut own = u64::from(first.bytes);
+    for (at, extent) in extents.iter().enumerate().skip(1) {
+        let far = extent.position.saturating_sub(end) > GAP_MAX;
+        let own_with = own.saturating_add(extent.bytes.into());
+        // An extent this large is a single batch, which is useful only if all of it fits.
+        let useless = u64::from(extent.span) > SPAN_MAX && own_with > wanted;
+        let enough = end - first.position >= wanted;
+        if far || useless || enough || extent.base >= state.upto || zero_copy(&extents[at..]) {
+            break;
+        }
+        end = extent.end();
+        own = own_with;
+    }
+    match usize::try_from(end.saturating_sub(first.position)) {
+        Ok(len) => ReadPlan::Read(first.position, len),
+        Err(_) => ReadPlan::Missing,
+    }
+}
+
+async fn opened(files: &Files, file: FileId) -> Result<Arc<OpenFile>, StoreError> {
+    match files.opened(file).await {
+        Ok(opened) => Ok(opened),
+        Err(error) => Err(read_error(files, file, &error).await),
+    }
+}
+
+async fn read_at(
+    files: &Files,
+    (file, opened): (FileId, &OpenFile),
+    position: u64,
+    len: usize,
+) -> Result<Bytes, StoreError> {
+    let read = opened.file.read_at(position, len);
+    files
+        .counters()
+        .read_bytes
+        .fetch_add(len as u64, Ordering::Relaxed);
+    match read.await {
+        Ok(bytes) => Ok(bytes),
+        Err(error) => Err(read_error(files, file, &error).await),
+    }
+}
+
+async fn find(
+    files: &Files,
+    log: &Log,
+    from: i64,
+    time: i64,
+) -> Result<Option<StoredBatch>, StoreError> {
+    log.check()?;
+    let bounds = *log.bounds.borrow();
+    let mut next = bounds.start.max(from);
+    let mut retries = 0;
+    while next < bounds.end {
+        let Some(place) = log.index.read().locate_time(next, time) else {
+            return Ok(None);
+        };
+        let can_retry = retries < RETRIES_MAX;
+        let search = find_in(files, log, &place, (next..bounds.end, time), can_retry).await;
+        match search {
+            Ok(Search::Found(found)) => return Ok(found),
+            Ok(Search::From(offset)) => next = offset,
+            Ok(Search::Moved) => retries += 1,
+            Err(_) if can_retry && is_deleted(files, Some(&place)) => {
+                retries += 1;
+                next = next.max(log.bounds.borrow().start);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+/// The result of a timestamp search in one [`Location`].
+enum Search {
+    /// The search is finished, with or without a match.
+    Found(Option<StoredBatch>),
+    /// No match so far; continue from this offset.
+    From(i64),
+    /// A concurrent rewrite moved the data; retry.
+    Moved,
+}
+
+/// Searches one place for the timestamp. `can_retry` means that retries remain.
+async fn find_in(
+    files: &Files,
+    log: &Log,
+    place: &Location,
+    (wanted, time): (std::ops::Range<i64>, i64),
+    can_retry: bool,
+) -> Result<Search, StoreError> {
+    let (file, version, extent) = match place {
+        Location::Active(file, extents) => (*file, 0, extents.first().copied()),
+        Location::Sealed(segment) => {
+            let (version, index) = index_of(files, segment.file).await?;
+            let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
+            let mut later = from_offset(extents, wanted.start).iter();
+            let found = later.find(|extent| extent.max_timestamp >= time).copied();
+            if found.is_none() {
+                return Ok(Search::From(segment.last.saturating_add(1)));
+            }
+            (segment.file, version, found)
+        }
+    };
+    let Some(extent) = extent else {
+        return Ok(Search::Found(None));
+    };
+    let len = usize::try_from(extent.span).unwrap_or(usize::MAX);
+    let opened = opened(files, file).await?;
+    let bytes = read_at(files, (file, &opened), extent.position, len).await?;
+    let mut state = ReadState {
+        batches: Vec::new(),
+        bytes: 0,
+        max_bytes: usize::MAX,
+        next: wanted.start.max(extent.base),
+        upto: wanted.end.min(extent.last.saturating_add(1)),
+        prefetched: 0,
+        strict: false,
+        retries: 0,
+        zero_copy: None,
+        marks: Vec::new(),
+    };
+    let walk = Extractor::new(log.id, file.seed(), extent.position, &bytes);
+    walk.extract(&mut state);
+    if state.next < state.upto {
+        if files.version(file) != (version, false) && can_retry {
+            return Ok(Search::Moved);
+        }
+        let start = log.bounds.borrow().start;
+        if state.next < start {
+            return Ok(Search::From(start));
+        }
+        return Err(corrupt(files, file, extent.position, state.next));
+    }
+    let mut read = state.batches.into_iter().filter_map(FetchedBatch::read);
+    let found = read.find(|batch| {
+        let header = crate::record::batch::BatchHeader::read(&batch.bytes);
+        header.is_ok_and(|header| header.reaches(time))
+    });
+    Ok(match found {
+        None => Search::From(state.next),
+        found => Search::Found(found),
+    })
+}
+
+/// The base offset of the first intact batch that starts after `offset`, in closed files only.
+pub(crate) async fn next_intact_offset(files: &Files, log: &Log, offset: i64) -> Option<i64> {
+    let segments = log.index.read().sealed.clone();
+    for segment in segments.at_offset(offset.saturating_add(1)) {
+        let Ok((_, index)) = index_of(files, segment.file).await else {
+            continue;
+        };
+        let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
+        for extent in extents.iter().filter(|extent| extent.last > offset) {
+            let len = usize::try_from(extent.span).unwrap_or(usize::MAX);
+            let read = async {
+                let opened = opened(files, segment.file).await?;
+                read_at(files, (segment.file, &opened), extent.position, len).await
+            };
+            let Ok(bytes) = read.await else {
+                continue;
+            };
+            let walk = Extractor::new(log.id, segment.file.seed(), extent.position, &bytes);
+            if let Some(found) = walk.next_intact_offset(offset) {
+                return Some(found);
+            }
+        }
+    }
+    None
+}
+
+pub(crate) fn missing(log: &Log, offset: i64) -> StoreError {
+    StoreError::Corrupt {
+        path: crate::backends::journal::files::journal_dir(log.shard.id).to_string(),
+        why: format!("the index has no entry for offset {offset} of {}", log.id),
+    }
+}
+
+fn corrupt(files: &Files, file: FileId, position: u64, offset: i64) -> StoreError {
+    // Every read of this batch fails here, so log only once per file.
+    if files.mark_corrupt(file) {
+        tracing::error!(path = %path(file), position, offset, "a stored batch is corrupt");
+    }
+    StoreError::Corrupt {
+        path: path(file).to_string(),
+        why: format!("the batch that contains offset {offset} is corrupt near byte {position}"),
+    }
+}

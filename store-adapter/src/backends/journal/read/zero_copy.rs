@@ -1,0 +1,203 @@
+//! An open journal file, with a *mark* for each large frame that was recently verified.
+//!
+//! A marked batch can be sent straight from the file without being read (zero-copy). It was written
+//! in full, or read and CRC-checked, and cannot change under the open handle: each position is
+//! written once, and a rewrite creates a new file. Marks expire after a minute, so the next read
+//! detects disk corruption (`INV-S4`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::backends::journal::format::extents::Extent;
+use crate::backends::journal::format::frame::{FRAME_HEADER_BYTES, FRAME_HEADER_LEN, Frame, Kind};
+use crate::ids::LogId;
+use crate::volume::{FileRange, VolumeFile};
+
+/// Minimum batch size for zero-copy, in bytes. Reading and copying a smaller batch costs no more
+/// than the system call that would send it.
+pub(crate) const ZERO_COPY_BATCH_MIN: usize = 32 * 1024;
+/// Minimum total size of consecutive batches for zero-copy, in bytes. Reading less is faster than
+/// handing the send to another thread.
+pub(crate) const ZERO_COPY_RUN_MIN: usize = 256 * 1024;
+/// How long a mark stays valid.
+const MARK_TTL: Duration = Duration::from_mins(1);
+/// Maximum marks per file, at about 80 bytes each. One more clears them all.
+const MARKS_MAX: usize = 4096;
+
+/// An open file. Its marks are dropped when it is closed.
+#[derive(Debug)]
+pub(crate) struct OpenFile {
+    pub(crate) file: Arc<dyn VolumeFile>,
+    /// Keyed by frame position.
+    marks: Mutex<BTreeMap<u64, Mark>>,
+}
+
+/// A record that a frame was verified.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Mark {
+    pub(crate) log: LogId,
+    pub(crate) base: i64,
+    pub(crate) last: i64,
+    /// Frame length in bytes.
+    pub(crate) len: u32,
+    /// When the frame was known to be valid.
+    pub(crate) at: Duration,
+}
+
+impl Mark {
+    /// The mark for a frame verified at `at`; `None` unless it is a batch that suits zero-copy.
+    pub(crate) fn of(frame: &Frame, at: Duration) -> Option<Self> {
+        let large = frame.kind == Kind::Append && frame.payload_len as usize >= ZERO_COPY_BATCH_MIN;
+        large.then(|| Self {
+            log: frame.log,
+            base: frame.base,
+            last: frame.last(),
+            len: FRAME_HEADER_BYTES.saturating_add(frame.payload_len),
+            at,
+        })
+    }
+}
+
+impl OpenFile {
+    pub(crate) fn new(file: Arc<dyn VolumeFile>) -> Self {
+        let marks = Mutex::default();
+        Self { file, marks }
+    }
+
+    /// Records verified frames by position. Does nothing if the file does not support zero-copy.
+    pub(crate) fn mark(&self, verified: impl IntoIterator<Item = (u64, Mark)>) {
+        let mut verified = verified.into_iter().peekable();
+        if verified.peek().is_none() || self.file.range(0, 0).is_none() {
+            return;
+        }
+        let mut marks = self.marks.lock();
+        for (position, mark) in verified {
+            if marks.len() >= MARKS_MAX {
+                marks.clear();
+            }
+            marks.insert(position, mark);
+        }
+    }
+
+    /// Clears all marks after a failed write or sync, which leaves the file's content uncertain.
+    pub(crate) fn clear_marks(&self) {
+        self.marks.lock().clear();
+    }
+
+    /// The file range of the batch, if `extent` is exactly one frame of `log` with a valid mark.
+    pub(crate) fn verified_range(
+        &self,
+        log: LogId,
+        extent: &Extent,
+        now: Duration,
+    ) -> Option<FileRange> {
+        if (extent.span as usize) < ZERO_COPY_BATCH_MIN {
+            return None;
+        }
+        let mark = *self.marks.lock().get(&extent.position)?;
+        let expected = Mark {
+            log,
+            base: extent.base,
+            last: extent.last,
+            len: extent.span,
+            at: mark.at,
+        };
+        if mark != expected || now.saturating_sub(mark.at) > MARK_TTL {
+            return None;
+        }
+        let header = FRAME_HEADER_LEN as u64;
+        let len = u64::from(extent.span).checked_sub(header)?;
+        self.file
+            .range(extent.position + header, usize::try_from(len).ok()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::volume::{PosixVolume, Volume, VolumePath, block_on};
+
+    const LOG: LogId = LogId {
+        topic: Uuid::from_u128(7),
+        partition: 3,
+    };
+    const EXTENT: Extent = Extent {
+        position: 128,
+        span: 40_064,
+        bytes: 40_064,
+        base: 5,
+        last: 9,
+        max_timestamp: 0,
+    };
+
+    fn mark() -> Mark {
+        Mark {
+            log: LOG,
+            base: 5,
+            last: 9,
+            len: 40_064,
+            at: Duration::from_secs(100),
+        }
+    }
+
+    fn opened(dir: &std::path::Path, name: &str) -> OpenFile {
+        let volume = PosixVolume::open(dir).unwrap();
+        let path = VolumePath::root().join(name);
+        OpenFile::new(block_on(volume.create_new(&path)).unwrap())
+    }
+
+    #[test]
+    fn mark_covers_one_frame_and_expires_after_a_minute() {
+        let dir = tempfile::tempdir().unwrap();
+        let opened = opened(dir.path(), "a");
+        let at = Duration::from_secs;
+        assert_eq!(opened.verified_range(LOG, &EXTENT, at(100)), None);
+        opened.mark([(128, mark())]);
+        let range = opened.verified_range(LOG, &EXTENT, at(160)).unwrap();
+        assert_eq!(Some(range), opened.file.range(192, 40_000));
+        assert_eq!(opened.verified_range(LOG, &EXTENT, at(161)), None);
+        let other = LogId {
+            partition: 4,
+            ..LOG
+        };
+        assert_eq!(opened.verified_range(other, &EXTENT, at(101)), None);
+        for extent in [
+            Extent {
+                position: 129,
+                ..EXTENT
+            },
+            Extent { base: 4, ..EXTENT },
+            Extent { last: 10, ..EXTENT },
+            Extent {
+                span: 40_128,
+                ..EXTENT
+            },
+        ] {
+            assert_eq!(
+                opened.verified_range(LOG, &extent, at(101)),
+                None,
+                "{extent:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn marks_are_bounded() {
+        let dir = tempfile::tempdir().unwrap();
+        let opened = opened(dir.path(), "a");
+        let all = 0..3 * MARKS_MAX as u64;
+        for position in all.clone() {
+            opened.mark([(position, mark())]);
+            assert!(opened.marks.lock().len() <= MARKS_MAX);
+        }
+        opened.mark(all.map(|position| (position, mark())));
+        assert!(opened.marks.lock().len() <= MARKS_MAX);
+        opened.clear_marks();
+        assert_eq!(opened.marks.lock().len(), 0);
+    }
+}

@@ -1,0 +1,214 @@
+//! Merges consecutive small journal files into one.
+//!
+//! A log's last batches, or a filler batch left by compaction, can keep a file referenced forever,
+//! so small files would accumulate. A merge rewrites the first file of a run with the live batches
+//! of all of them, and deletes the others after the rename. Like any file, the result covers one
+//! contiguous range of LSNs and one contiguous range of offsets per log.
+//!
+//! Until the others are deleted, batches exist in two files, and recovery uses the earlier one
+//! (`index_logs`). So the others must not be compacted once the merged file may be in place:
+//! records removed from them could reappear from the merged file.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::backoff::SkippedFiles;
+use super::compaction_filters::LogFilters;
+use super::compaction_queue::closed_error;
+use super::copy_frames::total_bytes;
+use super::rewriter::{RewriteError, Rewriter};
+use crate::backends::embedded::queue::{Command, Reply, respond};
+use crate::backends::journal::format::extents::Segment;
+use crate::backends::journal::format::file_header::FileId;
+use crate::backends::journal::write::writer::Writer;
+use crate::fault::{Fault, planted};
+use crate::ids::LogId;
+use crate::record::batch::BatchHeader;
+use crate::record::rebuild::is_filler;
+use crate::runtime::Pace;
+use crate::store::{CompactionFilter, Retained, StoreError, StoredBatch};
+
+/// The outcome of a merge, sent to the writer.
+#[derive(Debug)]
+pub(crate) struct MergeResult {
+    /// The target file, on which [`Command::Retain`] took a reference.
+    pub(super) into: FileId,
+    /// The files merged into it; empty if the merge failed.
+    pub(super) from: Vec<FileId>,
+    /// Each log's segment in the merged file.
+    pub(super) logs: Vec<(LogId, Segment)>,
+}
+
+/// A filter that drops filler batches, since the next frame can cover their offsets.
+#[derive(Debug)]
+struct DropFillers;
+
+impl CompactionFilter for DropFillers {
+    fn sift(&self, batch: &StoredBatch) -> Retained {
+        match BatchHeader::read(&batch.bytes) {
+            Ok(header) if is_filler(&header) || planted(Fault::JoinedNotWhole) => Retained::Nothing,
+            _ => Retained::Whole,
+        }
+    }
+}
+
+impl Rewriter {
+    /// Merges one run of small files, if there is one. Returns whether a retry is needed. Fails
+    /// only if the shard was closed or lost.
+    ///
+    /// Sets `in_doubt` to the target file if the outcome is unknown. Until [`Self::undo_merge`]
+    /// resolves that, no file of the shard may be compacted or merged.
+    pub(super) async fn merge(
+        &self,
+        skipped: &mut SkippedFiles,
+        in_doubt: &mut Option<FileId>,
+    ) -> Result<bool, RewriteError> {
+        let Some(run) = self.pick_merge(skipped) else {
+            return Ok(false);
+        };
+        let Some(&into) = run.first() else {
+            return Ok(false);
+        };
+        // Take a reference, so that the target is not deleted during the merge.
+        let (reply, outcome) = oneshot::channel();
+        self.shard.queue.push(Command::Retain(into, reply));
+        match outcome.await.unwrap_or_else(|_| Err(closed_error())) {
+            Ok(()) => {}
+            // The file is about to be deleted, or the writer is overloaded.
+            Err(_) if self.shard.check().is_ok() => return Ok(true),
+            Err(_) => return Err(RewriteError::Closed),
+        }
+        let failed = match self.merge_files(&run).await {
+            Ok(()) => {
+                // There may be another run.
+                self.reclaim.wake.notify_one();
+                return Ok(false);
+            }
+            Err(RewriteError::Closed) => return Err(RewriteError::Closed),
+            Err(failed) => failed,
+        };
+        if let RewriteError::InDoubt(_) = failed {
+            *in_doubt = Some(into);
+        } else {
+            self.finish_merge(into, Vec::new(), Vec::new()).await?;
+        }
+        // One of the files was trimmed and deleted during the merge.
+        if matches!(failed, RewriteError::Io(_)) && !run.iter().all(|id| self.files.has(*id)) {
+            return Ok(true);
+        }
+        Ok(self.record_failure(into, failed, skipped))
+    }
+
+    /// Undoes a merge with an unknown outcome by rewriting its target with only its own batches.
+    /// Returns whether no such merge remains. Fails only if the shard was closed or lost.
+    pub(super) async fn undo_merge(
+        &self,
+        skipped: &mut SkippedFiles,
+        in_doubt: &mut Option<FileId>,
+    ) -> Result<bool, RewriteError> {
+        let Some(id) = *in_doubt else {
+            return Ok(true);
+        };
+        if skipped.has(id) {
+            return Ok(false);
+        }
+        let outcome = async {
+            let live = self.live_extents(id).await?;
+            // This blocks compaction, so it may use the whole disk reserve.
+            self.check_space(total_bytes(&live), u64::MAX).await?;
+            self.replace_unfiltered(id, &live).await
+        };
+        match outcome.await {
+            Ok(()) => {
+                *in_doubt = None;
+                self.finish_merge(id, Vec::new(), Vec::new()).await?;
+                Ok(true)
+            }
+            Err(RewriteError::Closed) => Err(RewriteError::Closed),
+            Err(failed) => {
+                self.record_failure(id, failed, skipped);
+                Ok(false)
+            }
+        }
+    }
+
+    async fn merge_files(&self, run: &[FileId]) -> Result<(), RewriteError> {
+        let mut live = Vec::new();
+        for id in run {
+            live.extend(self.live_extents(*id).await?);
+        }
+        let len = run.iter().map(|id| self.files.closed_len(*id)).sum();
+        self.check_space(total_bytes(&live), len).await?;
+        let fillers: Arc<dyn CompactionFilter> = Arc::new(DropFillers);
+        let logs = live.iter().map(|one| one.log);
+        let mut filters = LogFilters::of(logs.map(|log| (log, Arc::clone(&fillers), None)));
+        let mut pace = Pace::new(&self.env.clock, None);
+        let logs = self.replace(run, &live, &mut filters, &mut pace).await?;
+        // The merged file is in place: no step may fail before the writer is notified.
+        match run.split_first() {
+            Some((into, others)) => self.finish_merge(*into, others.to_vec(), logs).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Reports the merge's outcome to the writer. Fails only if the shard was closed or lost.
+    async fn finish_merge(
+        &self,
+        into: FileId,
+        from: Vec<FileId>,
+        logs: Vec<(LogId, Segment)>,
+    ) -> Result<(), RewriteError> {
+        let merged = MergeResult { into, from, logs };
+        let (reply, outcome) = oneshot::channel();
+        self.shard.queue.push(Command::ApplyMerge(merged, reply));
+        match outcome.await {
+            Ok(Ok(())) => Ok(()),
+            _ => Err(RewriteError::Closed),
+        }
+    }
+}
+
+impl Writer {
+    /// Takes a reference on a closed file. Replies `NotFound` if the file is already unreferenced.
+    pub(crate) fn retain_file(&mut self, id: FileId, reply: Reply<()>) {
+        let outcome = match self.refs.get_mut(&id) {
+            Some(uses) => {
+                *uses = uses.saturating_add(1);
+                Ok(())
+            }
+            None => Err(StoreError::NotFound),
+        };
+        respond(reply, outcome);
+    }
+
+    /// Points the logs' indexes at the merged file, and deletes the files left unreferenced.
+    /// Releases the reference that [`Writer::retain_file`] took.
+    pub(crate) async fn apply_merge(&mut self, apply_merge: MergeResult, reply: Reply<()>) {
+        let mut files = vec![apply_merge.into];
+        files.extend(&apply_merge.from);
+        for (id, segment) in apply_merge.logs {
+            if let Some(log) = self.logs.get(&id) {
+                log.index.write().merge(&files, segment);
+            }
+        }
+        for id in &files {
+            let logs = self.logs.values();
+            let uses = logs.filter(|log| log.index.read().has(*id)).count();
+            self.refs.insert(*id, uses);
+        }
+        files.retain(|id| self.refs.get(id) == Some(&0));
+        for id in &files {
+            self.refs.remove(id);
+        }
+        let gone = apply_merge
+            .from
+            .iter()
+            .filter(|id| files.contains(id))
+            .count();
+        let counter = &self.deps.config.counters.joined_files;
+        counter.fetch_add(gone as u64, std::sync::atomic::Ordering::Relaxed);
+        self.remove_files(files).await;
+        respond(reply, Ok(()));
+    }
+}

@@ -1,0 +1,11 @@
+//! Reclaiming disk space: rewriting, merging and compacting closed journal files.
+
+mod backoff;
+mod compaction;
+mod compaction_filters;
+pub(super) mod compaction_queue;
+mod copy_frames;
+pub(crate) mod merge;
+mod read_windows;
+pub(super) mod rewriter;
+pub(super) mod select_files;

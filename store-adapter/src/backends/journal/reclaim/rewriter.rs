@@ -1,0 +1,489 @@
+//! Reclaims disk space by rewriting closed journal files with only their live batches.
+//!
+//! A file that no log references is simply deleted. Any other file is rewritten once less than half
+//! of it is live. The complete, synced copy replaces it in one rename under the shard's claim. File
+//! and offset order is therefore preserved, a crash leaves either the old or the new file, and a
+//! fenced owner changes nothing. Rewrites run in the background, one file at a time, for at most
+//! half of the time.
+//!
+//! Compaction rewrites files the same way, filtering the batches of some logs. It pauses only to
+//! keep to its byte limit.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+
+use super::backoff::SkippedFiles;
+use super::compaction_filters::LogFilters;
+use super::copy_frames::{FileEncoder, FrameSink, LiveExtents, data_len, total_bytes};
+use super::read_windows::Windows;
+use super::select_files::ReclaimState;
+use crate::backends::journal::files::{ClosedFile, Files, path};
+use crate::backends::journal::format::extents::{FileIndex, Segment, from_offset};
+use crate::backends::journal::format::file_header::{FILE_HEADER_LEN, FileHeader, FileId};
+use crate::backends::journal::shard::{Log, Registry, Shard};
+use crate::backends::journal::write::group_commit::footer;
+use crate::backends::journal::write::housekeeping::Job;
+use crate::backends::journal::{FlushPolicy, JournalConfig};
+use crate::fault::{Fault, planted};
+use crate::ids::LogId;
+use crate::runtime::{Env, Pace};
+use crate::volume::VolumeError;
+use crate::volume::owned::{Claim, Draft, OwnedError};
+
+/// Delay before a pass, so that one pass handles several trims and deletions.
+const DEBOUNCE: Duration = Duration::from_millis(200);
+/// Delay before a retry after an error.
+const RETRY: Duration = Duration::from_secs(5);
+/// Buffered bytes at which a rewrite writes a group commit, checked after each read window.
+const COMMIT_BYTES: usize = 1 << 20;
+
+/// The background task that rewrites, compacts and merges the files of one shard.
+#[derive(Debug)]
+pub(crate) struct Rewriter {
+    pub(crate) env: Env,
+    pub(crate) config: JournalConfig,
+    pub(crate) files: Arc<Files>,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) shard: Arc<Shard>,
+    pub(crate) claim: Arc<Claim>,
+    pub(crate) reclaim: Arc<ReclaimState>,
+    pub(crate) housekeeping: mpsc::Sender<Job>,
+}
+
+/// Why a rewrite failed or was skipped.
+#[derive(Debug)]
+pub(super) enum RewriteError {
+    /// This file does not match its index. It is not rewritten again.
+    Corrupt(FileId),
+    /// The shard was closed or has a new owner.
+    Closed,
+    /// More of the file is live than estimated.
+    TooLittleGain,
+    /// Compaction of one of the file's logs was cancelled or fenced.
+    Cancelled,
+    /// There is not enough free space for the copy.
+    NoSpace,
+    /// An I/O step failed and nothing changed. A retry may succeed.
+    Io(VolumeError),
+    /// The copy may or may not have replaced the file. Readers keep using the old file, which is
+    /// still valid, until a later rewrite succeeds.
+    InDoubt(VolumeError),
+}
+
+impl From<VolumeError> for RewriteError {
+    fn from(error: VolumeError) -> Self {
+        Self::Io(error)
+    }
+}
+
+impl From<OwnedError> for RewriteError {
+    fn from(error: OwnedError) -> Self {
+        match error {
+            OwnedError::Stale => Self::Closed,
+            OwnedError::NotApplied(error) => Self::Io(error),
+            OwnedError::MaybeApplied(error) => Self::InDoubt(error),
+            OwnedError::Damaged { path, why } => Self::Io(VolumeError::Io {
+                path,
+                what: "read",
+                cause: why,
+            }),
+        }
+    }
+}
+
+impl Rewriter {
+    /// Runs until the shard's writer stops.
+    pub(crate) async fn run(self) {
+        self.work().await;
+        self.shard.compactions.close();
+    }
+
+    async fn work(&self) {
+        let mut skipped = SkippedFiles::default();
+        let mut in_doubt = None;
+        let mut retry = false;
+        loop {
+            tokio::select! {
+                biased;
+                () = self.reclaim.stopped.cancelled() => return,
+                () = self.reclaim.wake.notified() => {}
+                () = self.shard.compactions.pushed() => {}
+                () = self.env.clock.sleep(RETRY), if retry => {}
+            }
+            tokio::select! {
+                biased;
+                () = self.reclaim.stopped.cancelled() => return,
+                () = self.env.clock.sleep(DEBOUNCE) => {}
+            }
+            match self.run_pass(&mut skipped, &mut in_doubt).await {
+                Ok(more) => retry = more,
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// Runs one pass of compaction, space reclamation and merging. Returns whether a retry is
+    /// needed. Fails only if the shard was closed or lost.
+    async fn run_pass(
+        &self,
+        skipped: &mut SkippedFiles,
+        in_doubt: &mut Option<FileId>,
+    ) -> Result<bool, RewriteError> {
+        let mut retry = skipped.expire(self.env.clock.monotonic(), |id| self.files.has(id));
+        let resolved = self.undo_merge(skipped, in_doubt).await?;
+        retry |= self.should_roll_early() && self.roll_active().await.is_err();
+        if !resolved {
+            self.shard
+                .compactions
+                .reject_queued("the outcome of a journal file merge is still unknown");
+            // Reclaiming is still safe: trims and deletions hold whichever file survives a crash.
+            self.reclaim_space(skipped).await?;
+            return Ok(true);
+        }
+        retry |= self.compact(skipped).await?;
+        retry |= self.reclaim_space(skipped).await?;
+        Ok(retry | self.merge(skipped, in_doubt).await?)
+    }
+
+    /// Rewrites the files that are mostly garbage. Returns whether a retry is needed. Fails only if
+    /// the shard was closed or lost.
+    pub(super) async fn reclaim_space(
+        &self,
+        skipped: &mut SkippedFiles,
+    ) -> Result<bool, RewriteError> {
+        let mut retry = false;
+        // Each file is tried at most once per pass.
+        let mut tried = Vec::new();
+        while let Some((id, closed)) = self.pick_rewrite(skipped, &tried) {
+            tried.push(id);
+            match self.rewrite(id, closed.len).await {
+                Ok(()) | Err(RewriteError::TooLittleGain) => {}
+                Err(RewriteError::Closed) => return Err(RewriteError::Closed),
+                // The file became unreferenced and was deleted during the rewrite.
+                Err(RewriteError::Io(_)) if !self.files.has(id) => {}
+                Err(failed) => retry |= self.record_failure(id, failed, skipped),
+            }
+        }
+        Ok(retry)
+    }
+
+    /// Logs and records a failed rewrite. Returns whether a retry may succeed.
+    pub(super) fn record_failure(
+        &self,
+        id: FileId,
+        failed: RewriteError,
+        skipped: &mut SkippedFiles,
+    ) -> bool {
+        let path = path(id);
+        match failed {
+            RewriteError::Closed | RewriteError::TooLittleGain | RewriteError::Cancelled => false,
+            RewriteError::Corrupt(id) => {
+                if self.files.mark_corrupt(id) {
+                    let path = crate::backends::journal::files::path(id);
+                    tracing::error!(%path, "journal file is corrupt; leaving it in place");
+                }
+                skipped.mark_corrupt(id);
+                false
+            }
+            RewriteError::NoSpace => {
+                tracing::debug!(%path, "not enough free space to rewrite a journal file");
+                true
+            }
+            RewriteError::InDoubt(error) => {
+                tracing::warn!(
+                    %path,
+                    %error,
+                    "journal file rewrite failed; the outcome is unknown"
+                );
+                true
+            }
+            RewriteError::Io(error) => {
+                tracing::warn!(%path, %error, "failed to rewrite a journal file");
+                // No backoff for a full volume: space may be freed at any moment.
+                if !matches!(error, VolumeError::NoSpace { .. }) {
+                    skipped.back_off(id, self.env.clock.monotonic());
+                }
+                true
+            }
+        }
+    }
+
+    async fn rewrite(&self, id: FileId, len: u64) -> Result<(), RewriteError> {
+        let live = self.live_extents(id).await?;
+        if !self.is_worth_copying(total_bytes(&live), len) {
+            return Err(RewriteError::TooLittleGain);
+        }
+        self.check_space(total_bytes(&live), len).await?;
+        self.replace_unfiltered(id, &live).await
+    }
+
+    /// Checks that there is free space for a copy of `kept` bytes that replaces `len` bytes.
+    pub(super) async fn check_space(&self, kept: u64, len: u64) -> Result<(), RewriteError> {
+        let Ok(space) = self.files.volume().space().await else {
+            return Ok(());
+        };
+        let fits = if self.is_worth_copying(kept, len) {
+            self.config.reserve.has_room_to_free(kept, space)
+        } else {
+            self.config.reserve.has_room_for(kept, space)
+        };
+        fits.then_some(()).ok_or(RewriteError::NoSpace)
+    }
+
+    /// Rewrites a file with all of its live batches, without a compaction filter.
+    pub(super) async fn replace_unfiltered(
+        &self,
+        id: FileId,
+        live: &[LiveExtents],
+    ) -> Result<(), RewriteError> {
+        let (mut filters, mut pace) = (LogFilters::default(), Pace::new(&self.env.clock, None));
+        self.replace(&[id], live, &mut filters, &mut pace).await?;
+        Ok(())
+    }
+
+    /// Replaces the first of the consecutive `files` with the live batches of all of them, filtered
+    /// by `filters`. Returns each log's segment in the new file.
+    pub(super) async fn replace(
+        &self,
+        files: &[FileId],
+        live: &[LiveExtents],
+        filters: &mut LogFilters,
+        pace: &mut Pace,
+    ) -> Result<Vec<(LogId, Segment)>, RewriteError> {
+        let header = self.merged_header(files).await?;
+        let draft = self.claim.begin().await?;
+        match self.write_draft(header, live, filters, &draft, pace).await {
+            Ok((closed, index)) => self.install(files, closed, index, draft).await,
+            Err(failed) => {
+                self.claim.abandon(draft).await;
+                Err(failed)
+            }
+        }
+    }
+
+    /// Builds the new file's header: that of the first file, extended to the LSN range of all.
+    async fn merged_header(&self, files: &[FileId]) -> Result<FileHeader, RewriteError> {
+        let (Some(first), Some(last)) = (files.first(), files.last()) else {
+            return Err(RewriteError::TooLittleGain);
+        };
+        let (first, last) = (self.header(*first).await?, self.header(*last).await?);
+        let end = match last.rewritten {
+            Some(_) => last.end_lsn(0),
+            None => last.end_lsn(data_len(&self.files, last.id).await?),
+        };
+        let lsn_span = end.checked_sub(first.first_lsn);
+        Ok(FileHeader {
+            rewritten: Some(lsn_span.ok_or(RewriteError::Corrupt(last.id))?),
+            unsynced: false,
+            ..first
+        })
+    }
+
+    async fn header(&self, id: FileId) -> Result<FileHeader, RewriteError> {
+        let file = self.files.handle(id).await?;
+        let bytes = file.read_at(0, FILE_HEADER_LEN).await?;
+        FileHeader::decode(id, &bytes).map_err(|_| RewriteError::Corrupt(id))
+    }
+
+    /// Returns each log's live extents in `id`. The trims and deletions that made the rest obsolete
+    /// are durable on return (`INV-S5`).
+    pub(super) async fn live_extents(&self, id: FileId) -> Result<Vec<LiveExtents>, RewriteError> {
+        let index = self.files.index(id).await?;
+        let mut all = Vec::new();
+        for (log, extents) in &index.logs {
+            let Some(log) = self.registry.get(*log).filter(|log| self.log_uses(log, id)) else {
+                continue;
+            };
+            let start = log.bounds.borrow().start;
+            let extents = from_offset(extents, start).to_vec();
+            all.push(LiveExtents {
+                log: log.id,
+                file: id,
+                start,
+                extents,
+            });
+        }
+        if self.config.flush == FlushPolicy::Os {
+            // Otherwise a power cut could undo a trim whose batches the rewrite has dropped.
+            let current = Arc::clone(&self.reclaim.current.lock());
+            current.sync_data().await?;
+        }
+        Ok(all)
+    }
+
+    /// Replaces the logs' estimated segment sizes with the actual sizes in the rewritten file.
+    fn update_segments(&self, logs: &[(LogId, Segment)]) {
+        for &(log, segment) in logs {
+            let Some(log) = self.registry.get(log) else {
+                continue;
+            };
+            log.index.write().sealed.update(segment);
+        }
+    }
+
+    fn log_uses(&self, log: &Log, id: FileId) -> bool {
+        let index = log.index.read();
+        // During a roll, the closed file may still be the active file of some logs.
+        let sealed = index.has(id);
+        log.shard.id == self.shard.id && (sealed || index.active_file == Some(id))
+    }
+
+    /// Streams the live batches to `draft`, followed by the footer.
+    async fn write_draft(
+        &self,
+        header: FileHeader,
+        live: &[LiveExtents],
+        filters: &mut LogFilters,
+        draft: &Draft,
+        pace: &mut Pace,
+    ) -> Result<(ClosedFile, FileIndex), RewriteError> {
+        let seed = header.id.seed();
+        let mut out = FileEncoder::new(header);
+        let mut windows = Windows::of(live.iter());
+        while self
+            .copy_window(&mut windows, filters, &mut out, pace)
+            .await?
+        {
+            if out.buffer.len() >= COMMIT_BYTES {
+                self.write(&mut out, draft, pace).await?;
+            }
+        }
+        self.write(&mut out, draft, pace).await?;
+        let position = out.position;
+        let footer = footer(out.index.encode_footer(position), seed, position);
+        let len: usize = footer.iter().map(Bytes::len).sum();
+        draft.file().write_at(position, &footer).await?;
+        if !filters.none_cancelled() {
+            return Err(RewriteError::Cancelled);
+        }
+        let closed = ClosedFile {
+            len: position.saturating_add(len as u64),
+            footer: true,
+        };
+        Ok((closed, out.index))
+    }
+
+    /// Writes and syncs one group commit, then throttles.
+    async fn write(
+        &self,
+        out: &mut FileEncoder,
+        draft: &Draft,
+        pace: &mut Pace,
+    ) -> Result<(), RewriteError> {
+        let (position, bytes) = out.end_commit();
+        let counters = &self.config.counters;
+        let len = bytes.len() as u64;
+        counters.rewritten_bytes.fetch_add(len, Ordering::Relaxed);
+        draft.file().write_at(position, &[bytes]).await?;
+        if !planted(Fault::DraftNotSynced) {
+            draft.file().sync_data().await?;
+        }
+        self.throttle(pace, len).await
+    }
+
+    /// Filters the next read window into `out`. Returns `false` if no window is left.
+    pub(super) async fn copy_window(
+        &self,
+        windows: &mut Windows<'_>,
+        filters: &mut LogFilters,
+        out: &mut (impl FrameSink + Send),
+        pace: &mut Pace,
+    ) -> Result<bool, RewriteError> {
+        let Some(window) = self.unless_closed(windows.next(&self.files)).await?? else {
+            filters.end(out);
+            return Ok(false);
+        };
+        let read = window.read;
+        filters.apply(window, out).map_err(RewriteError::Corrupt)?;
+        self.throttle(pace, read).await?;
+        Ok(true)
+    }
+
+    /// Throttles after `bytes` of I/O. The byte limit is ignored while the volume is full.
+    async fn throttle(&self, pace: &mut Pace, bytes: u64) -> Result<(), RewriteError> {
+        let counted = if self.is_volume_full() { 0 } else { bytes };
+        self.unless_closed(pace.after(counted)).await
+    }
+
+    /// Waits for `step`, unless the shard closes first.
+    async fn unless_closed<T>(&self, step: impl Future<Output = T>) -> Result<T, RewriteError> {
+        tokio::select! {
+            biased;
+            () = self.reclaim.stopped.cancelled() => Err(RewriteError::Closed),
+            done = step => Ok(done),
+        }
+    }
+
+    async fn install(
+        &self,
+        files: &[FileId],
+        closed: ClosedFile,
+        index: FileIndex,
+        draft: Draft,
+    ) -> Result<Vec<(LogId, Segment)>, RewriteError> {
+        let Some((&id, others)) = files.split_first() else {
+            return Err(RewriteError::TooLittleGain);
+        };
+        if let Err(error) = self.files.begin_swap(id).await {
+            self.claim.abandon(draft).await;
+            return Err(error.into());
+        }
+        let before = self.files.closed_len(id);
+        // A closing shard unregisters its logs, so the copy may have omitted live batches.
+        if self.reclaim.stopped.is_cancelled() {
+            self.files.swap_failed(id);
+            self.claim.abandon(draft).await;
+            return Err(RewriteError::Closed);
+        }
+        match self.claim.finish(draft, &path(id)).await {
+            Ok(()) => {
+                let mut freed = before;
+                for other in others {
+                    freed = freed.saturating_add(self.files.closed_len(*other));
+                    self.files.mark_counted(*other);
+                }
+                freed = freed.saturating_sub(closed.len);
+                tracing::debug!(path = %path(id), freed, "rewrote a journal file");
+                let logs = index.logs.iter();
+                let logs = logs.filter_map(|(log, all)| Some((*log, Segment::of(id, all)?)));
+                let logs: Vec<_> = logs.collect();
+                // After a merge the writer updates the segments, because it holds the file
+                // refcounts.
+                if others.is_empty() {
+                    self.update_segments(&logs);
+                }
+                let must_delete = self.files.swap_done(id, closed, index);
+                let counters = &self.config.counters;
+                counters.rewrites.fetch_add(1, Ordering::Relaxed);
+                counters.freed_bytes.fetch_add(freed, Ordering::Relaxed);
+                self.remove_if(must_delete, id).await;
+                Ok(logs)
+            }
+            // Readers keep their handle to the old file, whether or not it was replaced.
+            Err(OwnedError::MaybeApplied(error)) => {
+                self.remove_if(self.files.swap_in_doubt(id), id).await;
+                Err(RewriteError::InDoubt(error))
+            }
+            // The new owner cleans up.
+            Err(OwnedError::Stale) => {
+                self.files.swap_failed(id);
+                Err(RewriteError::Closed)
+            }
+            Err(error) => {
+                self.remove_if(self.files.swap_failed(id), id).await;
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Requests the deletion of a file that became unreferenced (`must_delete`) during its rewrite.
+    async fn remove_if(&self, must_delete: bool, id: FileId) {
+        if must_delete && self.housekeeping.send(Job::Remove(id, None)).await.is_err() {
+            tracing::debug!("cleanup task has stopped; the shard's next owner will clean up");
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Measures the garbage in a shard's journal files, and chooses the files to roll, rewrite or
+//! merge.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::backoff::SkippedFiles;
+use super::rewriter::Rewriter;
+use crate::backends::journal::files::ClosedFile;
+use crate::backends::journal::format::extents::from_offset;
+use crate::backends::journal::format::file_header::FileId;
+use crate::volume::{SpaceWatch, VolumeFile};
+
+/// A rewrite must free at least `segment_bytes` divided by this.
+const MIN_GAIN_DIVISOR: u64 = 16;
+/// Files with at most this many live bytes in total are merged even if one holds most of them.
+const SMALL_RUN: u64 = 1 << 20;
+
+/// State that the writer shares with the [`Rewriter`].
+#[derive(Debug)]
+pub(crate) struct ReclaimState {
+    /// Notified when more data may have become obsolete.
+    pub(crate) wake: Notify,
+    /// The active file. Every published change is in its group commits or its checkpoint.
+    pub(crate) current: Mutex<Arc<dyn VolumeFile>>,
+    /// Bytes written to the active file after its checkpoints.
+    pub(crate) written: AtomicU64,
+    /// Cancelled when the writer stops.
+    pub(crate) stopped: CancellationToken,
+}
+
+impl ReclaimState {
+    /// Creates the state for the new active file `current`, and triggers a first pass over the
+    /// recovered files.
+    pub(crate) fn new(current: Arc<dyn VolumeFile>) -> Self {
+        let garbage = Self {
+            wake: Notify::new(),
+            current: Mutex::new(current),
+            written: AtomicU64::new(0),
+            stopped: CancellationToken::new(),
+        };
+        garbage.wake.notify_one();
+        garbage
+    }
+}
+
+impl Rewriter {
+    /// Whether the active file has enough garbage to be rolled early and rewritten. Otherwise it
+    /// rolls only when full, which never happens while appends are rejected for lack of space.
+    pub(super) fn should_roll_early(&self) -> bool {
+        let written = self.reclaim.written.load(Ordering::Relaxed);
+        let least = self.config.segment_bytes / MIN_GAIN_DIVISOR;
+        if written < least {
+            return false;
+        }
+        let logs = self.registry.all().into_iter();
+        let here = logs.filter(|log| log.shard.id == self.shard.id);
+        let live = here.map(|log| {
+            let start = log.bounds.borrow().start;
+            let index = log.index.read();
+            let active = from_offset(&index.active, start).iter();
+            active.map(|extent| u64::from(extent.bytes)).sum::<u64>()
+        });
+        let live: u64 = live.sum();
+        self.is_worth_copying(live, written) && written - live >= least
+    }
+
+    /// Whether `live` live bytes out of `len` are worth copying: less than half, or less than
+    /// three quarters while the volume is full.
+    pub(super) fn is_worth_copying(&self, live: u64, len: u64) -> bool {
+        live < if self.is_volume_full() {
+            len - len / 4
+        } else {
+            len / 2
+        }
+    }
+
+    /// Whether the volume is too full for appends.
+    pub(super) fn is_volume_full(&self) -> bool {
+        self.config.space.as_ref().is_some_and(SpaceWatch::is_full)
+    }
+
+    /// The file whose rewrite frees the most bytes, among those worth rewriting.
+    pub(super) fn pick_rewrite(
+        &self,
+        skipped: &SkippedFiles,
+        tried: &[FileId],
+    ) -> Option<(FileId, ClosedFile)> {
+        let least = self.config.segment_bytes / MIN_GAIN_DIVISOR;
+        let files = self.candidates(skipped).into_iter();
+        let freed = files.filter_map(|(id, closed, live)| {
+            let live = live?;
+            let freed = closed.len.checked_sub(live)?;
+            let worth = self.is_worth_copying(live, closed.len) && freed >= least;
+            (worth && !tried.contains(&id)).then_some((freed, id, closed))
+        });
+        freed
+            .max_by_key(|(freed, id, _)| (*freed, *id))
+            .map(|(_, id, closed)| (id, closed))
+    }
+
+    /// The referenced closed files in order, with their estimated live bytes, or `None` for a file
+    /// that must not be rewritten. Unreferenced files are about to be deleted and are omitted.
+    fn candidates(&self, skipped: &SkippedFiles) -> Vec<(FileId, ClosedFile, Option<u64>)> {
+        // List the files before reading the logs. Otherwise a file closed in between would look
+        // unreferenced, and its neighbors would look consecutive.
+        let files = self.files.closed(self.shard.id).into_iter();
+        let mut live = BTreeMap::new();
+        let mut pinned = BTreeSet::new();
+        for log in self.registry.all() {
+            if log.shard.id != self.shard.id {
+                continue;
+            }
+            let start = log.bounds.borrow().start;
+            for segment in log.index.read().sealed.iter() {
+                *live.entry(segment.file).or_insert(0_u64) += segment.bytes_from(start);
+                if log.corruption.is_some() {
+                    pinned.insert(segment.file);
+                }
+            }
+        }
+        let files = files.filter_map(|(id, closed)| {
+            let live = *live.get(&id)?;
+            let eligible = !skipped.has(id) && !pinned.contains(&id);
+            let eligible = eligible && !self.files.is_corrupt(id);
+            Some((id, closed, eligible.then_some(live)))
+        });
+        files.collect()
+    }
+
+    /// Picks the `join_files` consecutive small files with the fewest live bytes, for a merge.
+    pub(super) fn pick_merge(&self, skipped: &SkippedFiles) -> Option<Vec<FileId>> {
+        let count = self.config.join_files.max(2);
+        let mut run: VecDeque<(FileId, u64)> = VecDeque::new();
+        let mut best: Option<(u64, Vec<FileId>)> = None;
+        for (id, _, live) in self.candidates(skipped) {
+            let Some(live) = live.filter(|_| !self.files.is_in_doubt(id)) else {
+                run.clear();
+                continue;
+            };
+            if run.len() == count {
+                run.pop_front();
+            }
+            run.push_back((id, live));
+            let bytes = run.iter().map(|(_, live)| live).sum();
+            let fewer = best.as_ref().is_none_or(|(least, _)| bytes < *least);
+            // Avoid copying a large file again whenever a few small ones follow it.
+            let balanced = bytes <= SMALL_RUN || run.iter().all(|(_, live)| *live <= bytes / 2);
+            if run.len() == count && bytes <= self.config.segment_bytes && balanced && fewer {
+                best = Some((bytes, run.iter().map(|(id, _)| *id).collect()));
+            }
+        }
+        best.map(|(_, files)| files)
+    }
+}

@@ -1,0 +1,144 @@
+//! Chooses the base file, where replay of a shard's catalog starts. This is the newest file that
+//! starts with an intact checkpoint, or a later file whose corrupt checkpoint the local index can
+//! replace.
+
+use super::file_scan::FileScan;
+use super::local_index::Hint;
+use super::source_files::Source;
+use crate::backends::journal::files::path;
+use crate::backends::journal::format::file_header::FileId;
+use crate::store::StoreError;
+
+/// The starting point of the replay.
+#[derive(Debug)]
+pub(crate) struct Base {
+    /// The base file. `None` if there is no usable checkpoint; replay then starts at the first
+    /// file.
+    pub(crate) file: Option<FileId>,
+    /// The local index's checkpoint for that file.
+    hint: Option<Hint>,
+    /// Whether the hint replaces the file's own checkpoint, which is corrupt.
+    replaces_checkpoint: bool,
+}
+
+impl Base {
+    /// The hint from which to resume the replay of `source`. A file written with `flush.policy=os`
+    /// may have lost data before the hinted position in a power cut, so it is read from the start
+    /// unless the hint replaces its checkpoint.
+    pub(crate) fn hint(&self, source: &Source) -> Option<&Hint> {
+        let unsynced = source.header.is_some_and(|header| header.unsynced);
+        let hint = self.hint.as_ref().filter(|hint| hint.file == source.id);
+        hint.filter(|_| self.replaces_checkpoint || !unsynced)
+    }
+
+    /// Records corruption of `source` that the hint reveals: an invalid checkpoint, or truncation
+    /// before the end of a durable group commit, which would otherwise look like a torn tail.
+    pub(crate) fn detect_corruption(&self, source: &Source, scan: &mut FileScan) {
+        if self.replaces_checkpoint && self.file == Some(source.id) {
+            scan.mark_corrupt("invalid checkpoint");
+        }
+        if self
+            .hint(source)
+            .is_some_and(|hint| hint.anchor.end > scan.data_end)
+        {
+            scan.mark_corrupt("the file is truncated and acknowledged batches are lost");
+        }
+    }
+
+    /// Whether the base file has a later owner epoch than `source`.
+    pub(crate) fn supersedes(&self, source: &Source) -> bool {
+        self.file.is_some_and(|base| source.id.epoch < base.epoch)
+    }
+
+    /// Whether `source` is included in the replay of the catalog.
+    pub(crate) fn replays(&self, source: &Source) -> bool {
+        self.file.is_none_or(|base| source.id >= base)
+    }
+}
+
+/// Chooses the base file. `hint` is the local index's checkpoint, which may be for any file.
+pub(crate) async fn find(sources: &[Source], hint: Option<Hint>) -> Result<Base, StoreError> {
+    let intact = newest_checkpoint(sources).await?;
+    let hinted = hint
+        .as_ref()
+        .and_then(|hint| sources.iter().find(|source| source.id == hint.file));
+    let (Some(hint), Some(source)) = (hint, hinted) else {
+        return Ok(Base {
+            file: intact,
+            hint: None,
+            replaces_checkpoint: false,
+        });
+    };
+    let later = intact.is_none_or(|intact| hint.file > intact);
+    let replaces_checkpoint = later && contains_hint(source, &hint).await?;
+    // The hint's log creation LSNs follow the original header; a reconstructed one has other LSNs.
+    let usable = replaces_checkpoint || Some(hint.file) == intact && !source.is_rebuilt();
+    Ok(Base {
+        file: if replaces_checkpoint {
+            Some(hint.file)
+        } else {
+            intact
+        },
+        hint: usable.then_some(hint),
+        replaces_checkpoint,
+    })
+}
+
+/// Whether `source`, which has no intact checkpoint, contains the group commit of `hint`.
+async fn contains_hint(source: &Source, hint: &Hint) -> Result<bool, StoreError> {
+    if source.header.is_none() || source.is_rewritten() {
+        return Ok(false);
+    }
+    match source.contains(hint.anchor).await {
+        Err(_) if source.has_vanished().await => Ok(false),
+        holds => holds,
+    }
+}
+
+/// The newest file that starts with an intact checkpoint.
+async fn newest_checkpoint(sources: &[Source]) -> Result<Option<FileId>, StoreError> {
+    for source in sources.iter().rev() {
+        match source.has_checkpoint().await {
+            Ok(true) => return Ok(Some(source.id)),
+            Ok(false) => {}
+            Err(_) if source.has_vanished().await => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+/// Rejects the shard if the replay would include a rewritten file, which no longer records trims
+/// and deletions. A file is rewritten only after a later file has a durable checkpoint, so that
+/// checkpoint must be corrupt. The error names `newest`, the file in `newest.json`, if possible.
+pub(crate) fn reject_rewritten(
+    sources: &[Source],
+    base: &Base,
+    newest: Option<FileId>,
+) -> Result<(), StoreError> {
+    let mut after_base = sources
+        .iter()
+        .filter(|source| base.file.is_none_or(|base| source.id > base));
+    let Some(rewritten) = after_base.find(|source| source.is_rewritten()) else {
+        return Ok(());
+    };
+    let mut appended =
+        after_base.filter(|source| source.header.is_some() && !source.is_rewritten());
+    let first = appended.clone().next();
+    let corrupt = appended.find(|source| Some(source.id) == newest).or(first);
+    let (id, why) = match corrupt {
+        Some(source) => (
+            source.id,
+            "the checkpoint at the start of this journal file is corrupt, and the earlier files \
+             cannot be replayed because they were rewritten",
+        ),
+        None => (
+            rewritten.id,
+            "this journal file was rewritten, and no later file starts with an intact checkpoint",
+        ),
+    };
+    Err(StoreError::Corrupt {
+        path: path(id).to_string(),
+        why: format!("{why}; nothing was changed"),
+    })
+}

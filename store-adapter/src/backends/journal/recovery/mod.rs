@@ -1,0 +1,12 @@
+//! Recovery: replaying the journal when a shard opens, and the local index that shortens it.
+
+pub(super) mod base_file;
+pub(super) mod file_scan;
+pub(super) mod local_index;
+#[cfg(test)]
+mod memory_tests;
+pub(super) mod open_shard;
+pub(super) mod scanner;
+#[cfg(feature = "sled")]
+pub(super) mod sled_index;
+pub(super) mod source_files;

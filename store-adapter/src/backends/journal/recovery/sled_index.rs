@@ -1,0 +1,259 @@
+//! The local index, implemented on sled with one database, one tree and only small values.
+//!
+//! sled 0.34 does not survive power loss and panics on corrupt data, so every call is guarded.
+//! After any error or panic, the database is renamed to `index.bad-<n>` and replaced with an empty
+//! one, and recovery scans the journal instead. Only this module accesses the index directory,
+//! which is local and not part of the volume. All calls except `open` block and belong in I/O
+//! tasks.
+
+use std::fs::{File, TryLockError};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::local_index::{IndexChange, IndexError, IndexStore};
+use crate::backends::guard::try_drop;
+use crate::runtime::{BoxFuture, Env};
+
+/// How long to wait for an exiting process to release its lock.
+const LOCK_WAIT: Duration = Duration::from_secs(5);
+const LOCK_PAUSE: Duration = Duration::from_millis(50);
+/// Size of sled's page cache.
+const CACHE_BYTES: u64 = 16 << 20;
+/// Maximum number of `index.bad-<n>` directories. At the limit, the last one is replaced.
+const ASIDE_MAX: u32 = 8;
+
+/// Why the database failed to open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OpenError {
+    /// Another process has locked it.
+    Busy,
+    /// Even a new, empty database failed to open.
+    Broken,
+}
+
+/// An index in a local directory.
+#[derive(Debug)]
+pub struct SledIndex {
+    /// Serializes `open`: shards open concurrently, and only the first may take the lock file.
+    opening: tokio::sync::Mutex<()>,
+    env: Env,
+    dir: PathBuf,
+    open: Mutex<Option<Open>>,
+}
+
+/// The state of an open index.
+#[derive(Debug)]
+struct Open {
+    /// `None` if even an empty database failed to open.
+    db: Option<sled::Db>,
+    /// Holds the lock of the directory.
+    _lock: File,
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        close(self.db.take());
+    }
+}
+
+/// Closes a database. sled writes on close and panics if that fails, so the panic is caught.
+fn close(db: Option<sled::Db>) {
+    if !try_drop(db) {
+        tracing::warn!(
+            "failed to write the index on close; if it is corrupt, recovery will replay the journal"
+        );
+    }
+}
+
+impl SledIndex {
+    /// An index in `dir`. [`IndexStore::open`] creates the directory if needed and opens the
+    /// database when the first shard opens.
+    pub fn new(env: Env, dir: impl Into<PathBuf>) -> Self {
+        Self {
+            opening: tokio::sync::Mutex::default(),
+            env,
+            dir: dir.into(),
+            open: Mutex::new(None),
+        }
+    }
+
+    /// Opens the database unless it is already open, waiting up to [`LOCK_WAIT`] for its locks. A
+    /// database that sled cannot open is moved aside.
+    async fn open_once(&self) -> Result<(), IndexError> {
+        let _one_at_a_time = self.opening.lock().await;
+        if self.open.lock().is_some() {
+            return Ok(());
+        }
+        let until = self.env.clock.monotonic() + LOCK_WAIT;
+        let lock = lock(&self.env, &self.dir, until).await?;
+        let mut opened = open_on_thread(&self.env, &self.dir).await;
+        // An exiting process may release `index.lock` before sled's own lock.
+        while matches!(opened, Err(OpenError::Busy)) && self.env.clock.monotonic() < until {
+            self.env.clock.sleep(LOCK_PAUSE).await;
+            opened = open_on_thread(&self.env, &self.dir).await;
+        }
+        if matches!(opened, Err(OpenError::Busy)) {
+            return Err(locked(&self.dir));
+        }
+        *self.open.lock() = Some(Open {
+            db: opened.ok(),
+            _lock: lock,
+        });
+        Ok(())
+    }
+
+    /// Runs `call`. After an error or panic, moves the database aside and opens an empty one.
+    fn guarded<T>(
+        &self,
+        call: impl FnOnce(&sled::Db) -> Result<T, sled::Error>,
+    ) -> Result<T, IndexError> {
+        let mut open = self.open.lock();
+        let held = open.as_mut().map(|open| &mut open.db);
+        let Some(held) = held else {
+            return Err(IndexError("the database is not open".to_owned()));
+        };
+        let Some(db) = held.as_ref() else {
+            return Err(IndexError("failed to open the database".to_owned()));
+        };
+        let error = match catch_unwind(AssertUnwindSafe(|| call(db))) {
+            Ok(Ok(value)) => return Ok(value),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "sled panicked".to_owned(),
+        };
+        close(held.take());
+        set_aside(&self.dir, &error);
+        *held = open_or_set_aside(&self.dir).ok();
+        Err(IndexError(error))
+    }
+}
+
+impl IndexStore for SledIndex {
+    fn open(&self) -> BoxFuture<'_, Result<(), IndexError>> {
+        Box::pin(self.open_once())
+    }
+
+    fn scan(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, IndexError> {
+        self.guarded(|db| {
+            let entries = db.scan_prefix(prefix);
+            let copied = entries.map(|entry| {
+                let (key, value) = entry?;
+                Ok((Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value)))
+            });
+            copied.collect()
+        })
+    }
+
+    fn apply(&self, changes: &[IndexChange]) -> Result<(), IndexError> {
+        let mut batch = sled::Batch::default();
+        for change in changes {
+            match change {
+                IndexChange::Put(key, value) => batch.insert(key.as_slice(), value.as_slice()),
+                IndexChange::Remove(key) => batch.remove(key.as_slice()),
+            }
+        }
+        self.guarded(|db| db.apply_batch(batch).and_then(|()| db.flush().map(drop)))
+    }
+}
+
+fn locked(dir: &Path) -> IndexError {
+    IndexError(format!("{}: in use by another process", dir.display()))
+}
+
+/// Opens the database on its own thread, because that may block for a long time or panic.
+async fn open_on_thread(env: &Env, dir: &Path) -> Result<sled::Db, OpenError> {
+    let (opened, outcome) = oneshot::channel();
+    let path = dir.to_owned();
+    let task = Box::pin(async move {
+        if opened.send(open_or_set_aside(&path)).is_err() {
+            tracing::debug!("opened index dropped; the caller is gone");
+        }
+    });
+    env.runtime.spawn_io("index-open", task).await;
+    outcome.await.unwrap_or(Err(OpenError::Broken))
+}
+
+async fn lock(env: &Env, dir: &Path, until: Duration) -> Result<File, IndexError> {
+    let failed = |error| IndexError(format!("{}: {error}", dir.display()));
+    std::fs::create_dir_all(dir).map_err(failed)?;
+    let path = dir.join("index.lock");
+    let file = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(path);
+    let file = file.map_err(failed)?;
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::Error(error)) => {
+                return Err(IndexError(format!(
+                    "failed to lock {}: {error}; set --index-dir to a directory on a local disk",
+                    dir.display()
+                )));
+            }
+            Err(TryLockError::WouldBlock) if env.clock.monotonic() >= until => {
+                return Err(locked(dir));
+            }
+            Err(TryLockError::WouldBlock) => env.clock.sleep(LOCK_PAUSE).await,
+        }
+    }
+}
+
+/// Opens the database. If that fails, moves it aside and retries once with an empty one.
+fn open_or_set_aside(dir: &Path) -> Result<sled::Db, OpenError> {
+    for _ in 0..2 {
+        let path = dir.join("index");
+        let config = sled::Config::new().path(path).cache_capacity(CACHE_BYTES);
+        // Each change is flushed. Sled's own flusher would sync twice a second while idle.
+        let config = config.flush_every_ms(None);
+        let error = match catch_unwind(AssertUnwindSafe(|| config.open())) {
+            Ok(Ok(db)) => return Ok(db),
+            Ok(Err(sled::Error::Io(error))) if is_busy(&error) => return Err(OpenError::Busy),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "sled panicked".to_owned(),
+        };
+        set_aside(dir, &error);
+    }
+    Err(OpenError::Broken)
+}
+
+/// Whether sled's own lock is held. sled may report this only in the error message.
+fn is_busy(error: &std::io::Error) -> bool {
+    error.kind() == std::io::ErrorKind::WouldBlock || error.to_string().contains("WouldBlock")
+}
+
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the index is no part of the volume"
+)]
+fn set_aside(dir: &Path, why: &str) {
+    let name = |n: u32| dir.join(format!("index.bad-{n}"));
+    let free = (1..ASIDE_MAX).find(|n| !name(*n).exists());
+    let target = name(free.unwrap_or(ASIDE_MAX));
+    let moved = if free.is_none() && target.exists() {
+        std::fs::remove_dir_all(&target)
+    } else {
+        Ok(())
+    };
+    let moved = moved.and_then(|()| std::fs::rename(dir.join("index"), &target));
+    // The field cannot be named `target`, which every JSON log line already has.
+    let aside = target.display();
+    match moved {
+        Ok(()) => tracing::error!(
+            why,
+            %aside,
+            "moved the unusable index aside; it will be rebuilt from the journal"
+        ),
+        Err(error) => tracing::error!(
+            why,
+            %aside,
+            %error,
+            "failed to move the unusable index aside"
+        ),
+    }
+}

@@ -1,0 +1,77 @@
+//! Disk space for the writer: preallocates journal files, and keeps appends out of the volume's
+//! reserve, which operations that reclaim space depend on.
+
+use super::writer::{Writer, WriterDeps};
+use crate::backends::embedded::queue::Queued;
+use crate::backends::journal::files::path;
+use crate::store::StoreError;
+use crate::volume::{Reserve, VolumeError};
+
+/// Maximum bytes preallocated beyond a write. Preallocation detects a full disk before writing.
+const PREALLOCATE_STEP: u64 = 8 << 20;
+
+impl WriterDeps {
+    /// Limits the journal file size on a small volume, so that a rewrite fits in the reserve.
+    /// Applies only to the automatic reserve, [`Reserve::Part`].
+    pub(crate) async fn fit_files_to_volume(&mut self) {
+        if self.config.reserve == Reserve::Part
+            && let Ok(space) = self.files.volume().space().await
+        {
+            let max_bytes = Reserve::file_bytes_max(space);
+            self.config.segment_bytes = self.config.segment_bytes.min(max_bytes);
+        }
+    }
+}
+
+impl Writer {
+    /// The error for the appends in `commands` if free space has fallen below the reserve. Appends
+    /// that fit in preallocated space still succeed, as do commands that append nothing.
+    pub(super) async fn reserve_error(&self, commands: &[Queued]) -> Option<StoreError> {
+        let bytes = commands.iter().map(|queued| queued.command.append_bytes());
+        let bytes: usize = bytes.sum();
+        let end = self.current.position.saturating_add(bytes as u64);
+        let reserve = self.deps.config.reserve;
+        if bytes == 0 || end <= self.current.allocated || reserve == Reserve::None {
+            return None;
+        }
+        let space = self.deps.files.volume().space().await;
+        if !space.is_ok_and(|space| reserve.is_breached(space)) {
+            return None;
+        }
+        let path = path(self.current.id).to_string();
+        if let Some(space) = &self.deps.config.space {
+            space.mark_full(&path);
+        }
+        self.reclaim.wake.notify_one();
+        Some(StoreError::Full { path })
+    }
+
+    /// Preallocates `len` bytes for a group commit, and one step more if there is space.
+    pub(super) async fn preallocate(&mut self, len: u64) -> Result<(), StoreError> {
+        let end = self.current.position.saturating_add(len);
+        if end <= self.current.allocated {
+            return Ok(());
+        }
+        let segment = self.deps.config.segment_bytes;
+        // Keep the step small: the last one uses up reserve that a file rewrite needs.
+        let step = PREALLOCATE_STEP.min(segment / 8);
+        // Stop at the roll size: space allocated past it is wasted until the file is deleted.
+        let ahead = end.saturating_add(step).min(segment.max(end));
+        for wanted in [ahead, end] {
+            match self.current.file.allocate(wanted).await {
+                Ok(()) => {
+                    self.current.allocated = wanted;
+                    return Ok(());
+                }
+                Err(VolumeError::NoSpace { .. }) => {}
+                // Preallocation is only a precaution. The write will report any real failure.
+                Err(_) => return Ok(()),
+            }
+        }
+        let path = path(self.current.id).to_string();
+        if let Some(space) = &self.deps.config.space {
+            space.mark_full(&path);
+        }
+        Err(StoreError::Full { path })
+    }
+}

@@ -1,0 +1,156 @@
+//! A shard's housekeeping task, for work that must not delay acknowledgements: syncing footers,
+//! deleting unused files and checkpointing the local index.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+
+use crate::backends::journal::files::{Files, path};
+use crate::backends::journal::format::file_header::FileId;
+use crate::backends::journal::recovery::local_index::{
+    Changes, Checkpointer, IndexChange, IndexStore, remove_file_index,
+};
+use crate::ids::ShardId;
+use crate::runtime::Clock;
+use crate::volume::{VolumeError, VolumeFile};
+
+/// Capacity of the job queue. The writer waits when it is full.
+pub(crate) const JOBS_MAX: usize = 64;
+/// Delay before failed deletions are retried.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// A job for the background task.
+#[derive(Debug)]
+pub(crate) enum Job {
+    /// fdatasync a file whose footer was written.
+    Sync(Arc<dyn VolumeFile>),
+    /// Delete an unreferenced file, after syncing the other file if one is given.
+    Remove(FileId, Option<Arc<dyn VolumeFile>>),
+    /// Write a checkpoint of the local index.
+    Checkpoint(Changes),
+}
+
+/// An unreferenced file that is waiting to be deleted.
+#[derive(Debug)]
+struct PendingDelete {
+    id: FileId,
+    /// Synced before the deletion, so that the change that freed this file is durable (`INV-S5`).
+    sync_first: Option<Arc<dyn VolumeFile>>,
+    /// The bytes that the deletion frees; set once the file is unregistered from [`Files`].
+    freed: Option<u64>,
+    /// Whether a failed deletion has been logged.
+    logged: bool,
+}
+
+/// Runs jobs in order until the channel closes. Sets `needs_full` when the next index checkpoint
+/// must include every log.
+pub(crate) async fn run(
+    files: Arc<Files>,
+    clock: Arc<dyn Clock>,
+    shard: ShardId,
+    needs_full: Arc<AtomicBool>,
+    mut jobs: mpsc::Receiver<Job>,
+) {
+    let index = Arc::clone(files.local());
+    let mut checkpointer = Checkpointer::new(shard);
+    let mut remaining = Vec::new();
+    let mut retry = None;
+    loop {
+        let job = tokio::select! {
+            biased;
+            job = jobs.recv() => job,
+            () = async { retry.get_or_insert_with(|| clock.sleep(RETRY)).await },
+                if !remaining.is_empty() =>
+            {
+                retry = None;
+                remaining = remove_all(&files, remaining).await;
+                continue;
+            }
+        };
+        let Some(job) = job else { return };
+        match job {
+            Job::Sync(file) => {
+                if let Err(error) = file.sync_data().await {
+                    // The data is already durable; without a footer, recovery scans the file.
+                    tracing::warn!(%error, "failed to sync a journal file footer");
+                }
+            }
+            Job::Remove(id, sync_first) => {
+                remaining.push(PendingDelete {
+                    id,
+                    sync_first,
+                    freed: None,
+                    logged: false,
+                });
+                remaining = remove_all(&files, remaining).await;
+            }
+            Job::Checkpoint(changes) => {
+                if let Err(error) = checkpointer.write(&*index, changes) {
+                    tracing::warn!(
+                        %error,
+                        "failed to update the index; the next recovery will replay more of the \
+                         journal"
+                    );
+                }
+                needs_full.store(checkpointer.needs_all(), Ordering::SeqCst);
+            }
+        }
+    }
+}
+
+/// Deletes the files, and returns those whose deletion failed.
+async fn remove_all(files: &Files, pending: Vec<PendingDelete>) -> Vec<PendingDelete> {
+    let mut remaining = Vec::new();
+    for mut one in pending {
+        if let Err(error) = one.remove(files).await {
+            if !std::mem::replace(&mut one.logged, true) {
+                let path = path(one.id);
+                tracing::warn!(
+                    %path,
+                    %error,
+                    "failed to remove an unused journal file; will retry"
+                );
+            }
+            remaining.push(one);
+        }
+    }
+    remaining
+}
+
+impl PendingDelete {
+    /// Deletes the file. If a rewrite is replacing it, the rewriter requests the deletion again.
+    async fn remove(&mut self, files: &Files) -> Result<(), VolumeError> {
+        if let Some(sync_first) = &self.sync_first {
+            sync_first.sync_data().await?;
+            self.sync_first = None;
+        }
+        let freed = match self.freed {
+            Some(freed) => freed,
+            None => match files.unregister(self.id) {
+                Some(freed) => *self.freed.insert(freed),
+                None => return Ok(()),
+            },
+        };
+        match files.volume().remove(&path(self.id)).await {
+            Err(error) if !error.is_not_found() => return Err(error),
+            _ => {}
+        }
+        let counters = files.counters();
+        counters.clear_corrupt(path(self.id).as_str());
+        counters.freed_bytes.fetch_add(freed, Ordering::Relaxed);
+        apply(&**files.local(), &[remove_file_index(self.id)]);
+        Ok(())
+    }
+}
+
+/// Updates the local index. A failure only slows the next recovery, so it is just logged.
+pub(crate) fn apply(index: &dyn IndexStore, changes: &[IndexChange]) {
+    if let Err(error) = index.apply(changes) {
+        tracing::warn!(
+            %error,
+            "failed to update the index; the next recovery will replay more of the journal"
+        );
+    }
+}

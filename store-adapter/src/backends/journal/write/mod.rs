@@ -1,0 +1,7 @@
+//! The write path: a shard's writer, group commits, file rolls and disk space checks.
+
+mod disk_space;
+pub(super) mod group_commit;
+pub(super) mod housekeeping;
+mod roll;
+pub(super) mod writer;

@@ -1,0 +1,196 @@
+//! Rolls the writer to a new journal file, and closes the last file at shutdown.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::group_commit::footer;
+use super::housekeeping::Job;
+use super::writer::Writer;
+use crate::backends::embedded::queue::{Reply, respond};
+use crate::backends::journal::FlushPolicy;
+use crate::backends::journal::files::{ClosedFile, journal_dir, path};
+use crate::backends::journal::format::extents::FileIndex;
+use crate::backends::journal::format::file_header::{FileHeader, FileId};
+use crate::backends::journal::format::newest_file;
+use crate::backends::journal::owned_error;
+use crate::backends::journal::recovery::open_shard::{ActiveFile, init_file};
+use crate::store::StoreError;
+use crate::volume::VolumeError;
+use crate::volume::owned::OwnedError;
+
+impl Writer {
+    /// Starts the next file and closes the current one. On failure, the current file is unchanged.
+    /// After a failed group commit, the new header seals the old file at its last durable commit
+    /// (INV-S3).
+    pub(super) async fn roll(&mut self) -> Result<(), VolumeError> {
+        let old = self.current.id;
+        let volume = Arc::clone(self.deps.files.volume());
+        let id = FileId {
+            seq: old.seq.saturating_add(1),
+            ..old
+        };
+        let header = FileHeader {
+            id,
+            first_lsn: self.current.first_lsn.saturating_add(self.current.position),
+            previous_len: self.current.position,
+            rewritten: None,
+            unsynced: self.deps.config.flush == FlushPolicy::Os,
+        };
+        if header.unsynced {
+            // The new file records this file's length and the logs' offsets. If the new file
+            // survives a power loss, the data that it describes must survive too.
+            self.current.file.sync_data().await?;
+        }
+        let file = match volume.create_new(&path(id)).await {
+            // Left by an earlier attempt with an unknown outcome. It has no header.
+            Err(VolumeError::AlreadyExists { .. }) => {
+                self.abandon(id).await?;
+                volume.create_new(&path(id)).await?
+            }
+            outcome => outcome?,
+        };
+        let next = match init_file(&volume, &file, header, &self.table).await {
+            Ok(next) => next,
+            Err(error) => {
+                self.abandon(id).await.unwrap_or_default();
+                return Err(error);
+            }
+        };
+        self.record_newest(id).await?;
+        self.deps.files.add_handle(id, file);
+        let before = std::mem::replace(&mut self.current, next);
+        *self.reclaim.current.lock() = Arc::clone(&self.current.file);
+        self.reclaim.written.store(0, Ordering::Relaxed);
+        let index = self.active_index();
+        let mut closed = ClosedFile {
+            len: before.position,
+            footer: false,
+        };
+        if std::mem::take(&mut self.must_roll) {
+            self.footerless.insert(old);
+        } else if let Some(len) = write_footer(&before, &index).await {
+            closed = ClosedFile { len, footer: true };
+            self.send_job(Job::Sync(before.file)).await;
+        }
+        let users = self.seal_logs(old, closed, index);
+        if users == 0 {
+            self.remove_files(vec![old]).await;
+        } else {
+            self.refs.insert(old, users);
+            self.reclaim.wake.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Rolls unless the current file is empty, so that all batches so far are in closed files.
+    pub(super) async fn roll_if_used(&mut self, reply: Reply<()>) {
+        let outcome = match self.current.written() {
+            0 => Ok(()),
+            _ => self.roll().await,
+        };
+        respond(
+            reply,
+            outcome.map_err(|error| crate::backends::journal::volume_error(&error)),
+        );
+    }
+
+    /// Records the new file in `newest.json`. If the outcome is unknown, the file can be neither
+    /// used nor deleted, so the shard closes and the next recovery resolves it.
+    async fn record_newest(&self, id: FileId) -> Result<(), VolumeError> {
+        let error = match newest_file::record(&self.claim, id).await {
+            Ok(()) => return Ok(()),
+            Err(OwnedError::NotApplied(error)) => {
+                self.abandon(id).await.unwrap_or_default();
+                return Err(error);
+            }
+            Err(error) => error,
+        };
+        let closed = match owned_error(&error) {
+            StoreError::Fenced => StoreError::Fenced,
+            other => StoreError::Offline(other.to_string()),
+        };
+        tracing::warn!(shard = self.shard.id.0, %error, "closing the shard after an error");
+        self.shard.queue.close(&closed);
+        Err(match error {
+            OwnedError::MaybeApplied(error) => error,
+            error => VolumeError::Io {
+                path: path(id).to_string(),
+                what: "create",
+                cause: error.to_string(),
+            },
+        })
+    }
+
+    /// Deletes a file that could not be started, and takes the shard offline if that fails. While
+    /// the file may exist, the previous file must not grow, because this header records its length.
+    /// The name must also not be reused while the deletion may still take effect.
+    async fn abandon(&self, id: FileId) -> Result<(), VolumeError> {
+        let volume = self.deps.files.volume();
+        let removed = async {
+            volume.remove(&path(id)).await?;
+            volume.sync_dir(&journal_dir(id.shard)).await
+        };
+        removed.await.inspect_err(|error| {
+            let error = StoreError::Offline(error.to_string());
+            tracing::error!(shard = self.shard.id.0, %error, "the shard is offline");
+            self.shard.queue.close(&error);
+        })
+    }
+
+    /// The index of the current file.
+    fn active_index(&self) -> FileIndex {
+        let logs = self
+            .logs
+            .iter()
+            .map(|(id, log)| (*id, log.index.read().active.clone()));
+        FileIndex {
+            logs: logs.filter(|(_, extents)| !extents.is_empty()).collect(),
+        }
+    }
+
+    /// Registers `file` as closed and replaces each log's extents in it with a summary. Returns the
+    /// number of logs with batches in the file.
+    fn seal_logs(&self, file: FileId, closed: ClosedFile, index: FileIndex) -> usize {
+        self.deps.files.add(file, closed, Some(index));
+        let sealed = self.logs.values().map(|log| log.index.write().seal());
+        sealed.filter(|sealed| *sealed).count()
+    }
+
+    pub(super) async fn close(mut self, reply: Reply<()>) {
+        let outcome = if self.must_roll {
+            Ok(())
+        } else {
+            let index = self.active_index();
+            // If this fails, the next recovery scans the file instead.
+            write_footer(&self.current, &index).await;
+            self.current.file.sync_data().await
+        };
+        self.shard
+            .queue
+            .close(&StoreError::Offline("the shard is closed".to_owned()));
+        // Stop the rewriter first: with the logs unregistered, every file would look unused.
+        self.reclaim.stopped.cancel();
+        self.deps.registry.remove_shard(self.shard.id);
+        self.logs.clear();
+        respond(
+            reply,
+            outcome.map_err(|error| crate::backends::journal::volume_error(&error)),
+        );
+    }
+}
+
+/// Writes the footer after the data of `current`, without a sync. Returns the footer's end
+/// position, or `None` if the write failed.
+async fn write_footer(current: &ActiveFile, index: &FileIndex) -> Option<u64> {
+    let position = current.position;
+    let payload = index.encode_footer(position);
+    let parts = footer(payload, current.id.seed(), position);
+    let len: usize = parts.iter().map(bytes::Bytes::len).sum();
+    match current.file.write_at(position, &parts).await {
+        Ok(()) => Some(position.saturating_add(len as u64)),
+        Err(error) => {
+            tracing::warn!(%error, "failed to write a journal file footer");
+            None
+        }
+    }
+}

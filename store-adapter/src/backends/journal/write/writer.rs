@@ -1,0 +1,500 @@
+//! A shard's writer: group-commits the queued commands, publishes the result and acknowledges them.
+//!
+//! There is no linger timer: a group commit holds the commands queued during the previous one. Only
+//! the writer changes the catalog of logs, and readers see only its published state. It holds no
+//! lock while it writes or syncs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{mpsc, watch};
+
+use super::group_commit::{Encoded, Pending, Plan};
+use super::housekeeping::Job;
+use crate::backends::embedded::queue::{Command, Queued, respond};
+use crate::backends::journal::catalog::{Entry, Table, to_catalogue};
+use crate::backends::journal::files::{Files, path};
+use crate::backends::journal::format::file_header::FileId;
+use crate::backends::journal::reclaim::rewriter::Rewriter;
+use crate::backends::journal::reclaim::select_files::ReclaimState;
+use crate::backends::journal::recovery::local_index::Changes;
+use crate::backends::journal::recovery::open_shard::{ActiveFile, RecoveredShard};
+use crate::backends::journal::shard::{Log, Registry, Shard};
+use crate::backends::journal::{FlushPolicy, JournalConfig};
+use crate::fault::{Fault, planted};
+use crate::ids::LogId;
+use crate::runtime::Env;
+use crate::store::{LogState, StoreError};
+use crate::volume::VolumeError;
+use crate::volume::owned::{Claim, OwnedError};
+
+/// Maximum bytes written before a checkpoint of the local index is due.
+const CHECKPOINT_BYTES: u64 = 16 << 20;
+/// Attempts at an ownership check that fails with an I/O error, and the pause between them.
+const CHECK_TRIES: u32 = 5;
+const CHECK_PAUSE: Duration = Duration::from_millis(50);
+
+/// The writer's dependencies, other than its shard.
+#[derive(Debug, Clone)]
+pub(crate) struct WriterDeps {
+    pub(crate) env: Env,
+    pub(crate) config: JournalConfig,
+    pub(crate) files: Arc<Files>,
+    pub(crate) registry: Arc<Registry>,
+    /// Committed data length of each file whose write or sync failed. Recovery uses it if this
+    /// process reopens the shard.
+    pub(crate) committed_lens: Arc<Mutex<BTreeMap<FileId, u64>>>,
+    pub(crate) housekeeping: mpsc::Sender<Job>,
+    /// Whether the next checkpoint of the local index must hold all logs.
+    pub(crate) needs_full: Arc<AtomicBool>,
+}
+
+/// The writer of one shard.
+#[derive(Debug)]
+pub(crate) struct Writer {
+    pub(crate) deps: WriterDeps,
+    pub(crate) shard: Arc<Shard>,
+    pub(super) claim: Arc<Claim>,
+    /// State shared with the rewriter, which reclaims disk space.
+    pub(crate) reclaim: Arc<ReclaimState>,
+    pub(super) table: Table,
+    pub(crate) logs: BTreeMap<LogId, Arc<Log>>,
+    pub(super) current: ActiveFile,
+    /// Reference count of each closed file: the number of logs with batches in it.
+    pub(crate) refs: BTreeMap<FileId, usize>,
+    /// For each log with a failed write, the number of the last command that must also fail.
+    failed: BTreeMap<LogId, u64>,
+    /// The current file may hold a failed group commit, so the writer must roll before the next.
+    pub(super) must_roll: bool,
+    /// Files whose data length is recorded only in the next file's header.
+    pub(super) footerless: BTreeSet<FileId>,
+    /// Logs that changed since the last checkpoint of the local index.
+    dirty: BTreeSet<LogId>,
+    /// Bytes written since that checkpoint.
+    dirty_bytes: u64,
+}
+
+/// Why a group commit failed.
+enum Failure {
+    /// Nothing was written.
+    NotWritten(StoreError),
+    /// The frames may be in the file, or may still reach it.
+    InDoubt(VolumeError),
+}
+
+impl Writer {
+    /// Creates the writer of a recovered shard and publishes its logs.
+    pub(crate) fn new(deps: WriterDeps, shard: Arc<Shard>, recovered: RecoveredShard) -> Self {
+        let mut logs = BTreeMap::new();
+        let mut indexes = recovered.indexes;
+        for (id, entry) in &recovered.table {
+            let log = new_log(*id, entry, &shard);
+            *log.index.write() = indexes.remove(id).unwrap_or_default();
+            logs.insert(*id, log);
+        }
+        if let Some(failures) = &deps.files.failures {
+            failures.set_claim(shard.id, Arc::clone(&recovered.claim));
+        }
+        deps.registry.remove_shard(shard.id);
+        deps.registry.insert(logs.values().cloned());
+        Self {
+            reclaim: Arc::new(ReclaimState::new(Arc::clone(&recovered.current.file))),
+            deps,
+            shard,
+            claim: recovered.claim,
+            table: recovered.table,
+            logs,
+            current: recovered.current,
+            refs: recovered.refs,
+            failed: BTreeMap::new(),
+            must_roll: false,
+            footerless: recovered.footerless,
+            dirty: BTreeSet::new(),
+            dirty_bytes: 0,
+        }
+    }
+
+    /// Creates the rewriter, which reclaims the shard's disk space until [`ReclaimState::ended`].
+    pub(crate) fn rewriter(&self) -> Rewriter {
+        Rewriter {
+            env: self.deps.env.clone(),
+            config: self.deps.config.clone(),
+            files: Arc::clone(&self.deps.files),
+            registry: Arc::clone(&self.deps.registry),
+            shard: Arc::clone(&self.shard),
+            claim: Arc::clone(&self.claim),
+            reclaim: Arc::clone(&self.reclaim),
+            housekeeping: self.deps.housekeeping.clone(),
+        }
+    }
+
+    /// Deletes the unused files `dead`, then executes commands until the shard is closed.
+    pub(crate) async fn run(mut self, dead: Vec<FileId>) {
+        self.remove_files(dead).await;
+        loop {
+            let config = &self.deps.config;
+            let (groups, bytes) = (config.round_groups, config.round_bytes);
+            let mut commands = self.shard.queue.take(groups, bytes).await;
+            if commands.is_empty() {
+                return;
+            }
+            let alone = commands.pop_if(|queued| queued.command.runs_alone());
+            match alone.map(|queued| queued.command) {
+                None => self.group_commit(commands).await,
+                Some(Command::Close(reply)) => {
+                    self.close(reply).await;
+                    return;
+                }
+                Some(Command::Roll(reply)) => self.roll_if_used(reply).await,
+                Some(Command::Retain(id, reply)) => self.retain_file(id, reply),
+                Some(Command::ApplyMerge(merged, reply)) => self.apply_merge(merged, reply).await,
+                Some(other) => other.reject(StoreError::NotFound),
+            }
+        }
+    }
+
+    async fn group_commit(&mut self, commands: Vec<Queued>) {
+        if self.must_roll
+            && let Err(error) = self.roll().await
+        {
+            let error = self.roll_failed(&error);
+            for queued in commands {
+                queued.command.reject(error.clone());
+            }
+            return;
+        }
+        let last = commands.last().map_or(0, |queued| queued.number);
+        let full = self.reserve_error(&commands).await;
+        let mut plan = Plan::of(commands.len());
+        for queued in commands {
+            if let Some(error) = full.as_ref().filter(|_| queued.command.append_bytes() > 0) {
+                queued.command.reject(error.clone());
+                continue;
+            }
+            let max = self.deps.config.max_append;
+            let failed = |log| self.failed.get(&log).copied().unwrap_or(0);
+            plan.add(&self.table, queued, max, failed);
+        }
+        self.failed.retain(|_, number| *number > last);
+        if !plan.pending.is_empty() {
+            self.commit(plan).await;
+        }
+        if self.current.position >= self.deps.config.segment_bytes
+            && !self.must_roll
+            && self.shard.check().is_ok()
+            && let Err(error) = self.roll().await
+        {
+            // The current file can keep growing, and the next group commit retries the roll. A full
+            // disk is reported elsewhere, so it needs no warning here.
+            if matches!(error, VolumeError::NoSpace { .. }) {
+                tracing::debug!(%error, "failed to roll to a new journal file");
+            } else {
+                tracing::warn!(%error, "failed to roll to a new journal file");
+            }
+        }
+    }
+
+    async fn commit(&mut self, mut plan: Plan) {
+        let mut encoded = None;
+        if !plan.is_empty() {
+            let current = &self.current;
+            let commit = plan.encode(current.id.seed(), current.position, current.first_lsn);
+            if let Err(failure) = self.write(&commit).await {
+                self.fail_commit(plan, failure).await;
+                return;
+            }
+            encoded = Some(commit);
+        }
+        if let Err(error) = self.check_claim().await {
+            self.lost_claim(plan.pending, &error, encoded.is_some());
+            return;
+        }
+        self.publish(plan, encoded).await;
+    }
+
+    async fn write(&mut self, commit: &Encoded) -> Result<(), Failure> {
+        self.preallocate(commit.len)
+            .await
+            .map_err(Failure::NotWritten)?;
+        let file = &self.current.file;
+        let written = file.write_at(self.current.position, &commit.parts).await;
+        written.map_err(Failure::InDoubt)?;
+        let counters = &self.deps.config.counters;
+        counters.rounds.fetch_add(1, Ordering::Relaxed);
+        counters.bytes.fetch_add(commit.len, Ordering::Relaxed);
+        match self.deps.config.flush {
+            FlushPolicy::Fsync => {
+                counters.syncs.fetch_add(1, Ordering::Relaxed);
+                file.sync_data().await.map_err(Failure::InDoubt)
+            }
+            FlushPolicy::Os => Ok(()),
+        }
+    }
+
+    async fn fail_commit(&mut self, plan: Plan, failure: Failure) {
+        // INV-P3: the commands already queued for these logs must fail too.
+        let number = self.shard.queue.last_number();
+        for log in plan.staged.logs() {
+            self.failed.insert(*log, number);
+        }
+        let error = match failure {
+            Failure::NotWritten(error) => error,
+            Failure::InDoubt(cause) => {
+                let path = path(self.current.id);
+                tracing::error!(
+                    %path,
+                    %cause,
+                    "group commit failed; no more writes will go to this journal file"
+                );
+                self.must_roll = true;
+                self.deps.files.clear_marks(self.current.id);
+                let known = (self.current.id, self.current.position);
+                self.deps.committed_lens.lock().extend([known]);
+                if let Err(error) = self.roll().await {
+                    self.roll_failed(&error);
+                }
+                StoreError::Uncertain { fenced: false }
+            }
+        };
+        for pending in plan.pending {
+            pending.fail(error.clone());
+        }
+    }
+
+    /// Handles a failed roll away from an unusable file. A full disk may be temporary; any other
+    /// error takes the shard offline.
+    fn roll_failed(&self, error: &VolumeError) -> StoreError {
+        let error = crate::backends::journal::volume_error(error);
+        if matches!(error, StoreError::Full { .. }) {
+            return error;
+        }
+        let error = match error {
+            StoreError::Offline(why) => StoreError::Offline(why),
+            other => StoreError::Offline(other.to_string()),
+        };
+        tracing::error!(shard = self.shard.id.0, %error, "the shard is offline");
+        self.shard.queue.close(&error);
+        error
+    }
+
+    /// Checks that this broker still owns the shard, retrying on I/O errors. Runs after the sync
+    /// and before the acknowledgement (INV-S1).
+    async fn check_claim(&self) -> Result<(), OwnedError> {
+        if planted(Fault::NoClaimCheck) {
+            return Ok(());
+        }
+        let mut tries = 1;
+        loop {
+            match self.claim.check().await {
+                Err(OwnedError::NotApplied(error)) if tries < CHECK_TRIES => {
+                    tracing::warn!(%error, "failed to read the shard's owner; retrying");
+                    self.deps.env.clock.sleep(CHECK_PAUSE).await;
+                    tries += 1;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn lost_claim(&self, pending: Vec<Pending>, error: &OwnedError, written: bool) {
+        let fenced = *error == OwnedError::Stale;
+        let shard_error = match crate::backends::journal::owned_error(error) {
+            StoreError::Fenced => StoreError::Fenced,
+            other => StoreError::Offline(other.to_string()),
+        };
+        let shard = self.shard.id.0;
+        if fenced {
+            tracing::info!(shard, "closing the shard: it has a new owner");
+        } else {
+            tracing::warn!(shard, %error, "closing the shard: ownership check failed");
+        }
+        self.shard.queue.close(&shard_error);
+        for pending in pending {
+            pending.fail(if written {
+                StoreError::Uncertain { fenced }
+            } else {
+                shard_error.clone()
+            });
+        }
+    }
+
+    async fn publish(&mut self, plan: Plan, encoded: Option<Encoded>) {
+        let mut dead = Vec::new();
+        let mut freed = false;
+        let changes = plan.staged.into_changes();
+        for (id, change) in &changes {
+            let replaced = match (self.table.get(id), change) {
+                (Some(before), Some(after)) => before.create_lsn != after.create_lsn,
+                (before, _) => before.is_some(),
+            };
+            if replaced {
+                dead.extend(self.remove_log(*id));
+                freed = true;
+            }
+            if let Some(entry) = change
+                && !self.logs.contains_key(id)
+            {
+                let log = new_log(*id, entry, &self.shard);
+                self.logs.insert(*id, Arc::clone(&log));
+                self.deps.registry.insert([log]);
+            }
+        }
+        if let Some(encoded) = encoded {
+            self.index_commit(&encoded, &changes);
+            self.current.position += encoded.len;
+            let written = self.current.written();
+            self.reclaim.written.store(written, Ordering::Relaxed);
+            self.current.anchor = encoded.anchor;
+            self.dirty_bytes += encoded.len;
+        }
+        self.dirty.extend(changes.keys());
+        for (id, change) in changes {
+            let Some(entry) = change else { continue };
+            if let Some(log) = self.logs.get(&id) {
+                let before = *log.bounds.borrow();
+                log.bounds.send_if_modified(|bounds| {
+                    std::mem::replace(bounds, entry.bounds) != entry.bounds
+                });
+                if before.start != entry.bounds.start {
+                    freed = true;
+                    let files = log.index.write().drop_below(entry.bounds.start);
+                    dead.extend(unreferenced(&mut self.refs, files));
+                }
+            }
+            self.table.insert(id, entry);
+        }
+        // In reverse order, so that a caller who awaits several commits in order wakes only once.
+        for pending in plan.pending.into_iter().rev() {
+            match pending {
+                Pending::Done(reply) => respond(reply, Ok(())),
+                Pending::Acquired(log, reply) => respond(reply, self.state(log)),
+            }
+        }
+        if freed {
+            self.reclaim.wake.notify_one();
+        }
+        self.remove_files(dead).await;
+        if self.dirty_bytes >= CHECKPOINT_BYTES.min(self.deps.config.segment_bytes / 4) {
+            self.checkpoint();
+        }
+    }
+
+    /// Requests an index checkpoint of the changed logs, unless the housekeeping queue is full.
+    fn checkpoint(&mut self) {
+        let Ok(permit) = self.deps.housekeeping.try_reserve() else {
+            return;
+        };
+        let all = self.deps.needs_full.load(Ordering::SeqCst);
+        if all {
+            self.dirty.extend(self.table.keys());
+        }
+        let dirty = std::mem::take(&mut self.dirty);
+        self.dirty_bytes = 0;
+        let logs = dirty.into_iter().map(|id| {
+            let change = self.table.get(&id).zip(self.logs.get(&id));
+            let change = change.map(|(entry, log)| {
+                let extents = log.index.read().active.clone();
+                (to_catalogue(id, entry), extents)
+            });
+            (id, change)
+        });
+        permit.send(Job::Checkpoint(Changes {
+            file: self.current.id,
+            anchor: self.current.anchor,
+            logs: logs.collect(),
+            all,
+        }));
+    }
+
+    fn state(&self, log: LogId) -> Result<LogState, StoreError> {
+        let entry = self.table.get(&log).ok_or(StoreError::NotFound)?;
+        Ok(LogState {
+            bounds: entry.bounds,
+            last_epoch: entry.last_epoch,
+        })
+    }
+
+    /// Removes a deleted log. Returns the files that are no longer referenced.
+    fn remove_log(&mut self, id: LogId) -> Vec<FileId> {
+        self.table.remove(&id);
+        let Some(log) = self.logs.remove(&id) else {
+            return Vec::new();
+        };
+        self.deps.registry.remove(id, self.shard.id);
+        let sealed = log.index.read().sealed.iter().map(|s| s.file).collect();
+        unreferenced(&mut self.refs, sealed)
+    }
+
+    fn index_commit(&self, commit: &Encoded, changes: &BTreeMap<LogId, Option<Entry>>) {
+        let current = &self.current;
+        for run in commit.appends.chunk_by(|a, b| a.0.log == b.0.log) {
+            let Some((first, _)) = run.first() else {
+                continue;
+            };
+            let (Some(log), Some(Some(entry))) =
+                (self.logs.get(&first.log), changes.get(&first.log))
+            else {
+                continue;
+            };
+            let mut index = log.index.write();
+            for (frame, position) in run {
+                if current.first_lsn.saturating_add(*position) > entry.create_lsn {
+                    index.add(current.id, frame, *position);
+                }
+            }
+        }
+        let now = self.deps.env.clock.monotonic();
+        self.deps
+            .files
+            .mark_written(current.id, &commit.appends, now);
+    }
+
+    pub(crate) async fn remove_files(&mut self, files: Vec<FileId>) {
+        let unsynced = self.deps.config.flush == FlushPolicy::Os;
+        for file in files {
+            let before = file.seq.checked_sub(1).map(|seq| FileId { seq, ..file });
+            if before.is_some_and(|before| self.footerless.contains(&before)) {
+                // This header records the previous file's length. The next owner deletes both.
+                continue;
+            }
+            // INV-S5: the change that made the file obsolete must be durable before the deletion.
+            let sync_first = unsynced.then(|| Arc::clone(&self.current.file));
+            self.send_job(Job::Remove(file, sync_first)).await;
+        }
+    }
+
+    pub(super) async fn send_job(&self, job: Job) {
+        if self.deps.housekeeping.send(job).await.is_err() {
+            tracing::debug!("cleanup task has stopped; the shard's next owner will clean up");
+        }
+    }
+}
+
+fn new_log(id: LogId, entry: &Entry, shard: &Arc<Shard>) -> Arc<Log> {
+    Arc::new(Log {
+        id,
+        name: Arc::clone(&entry.name),
+        shard: Arc::clone(shard),
+        bounds: watch::Sender::new(entry.bounds),
+        index: RwLock::default(),
+        corruption: entry.corruption.clone(),
+    })
+}
+
+/// Decrements the reference count of each of `files`. Returns those that reach zero.
+fn unreferenced(refs: &mut BTreeMap<FileId, usize>, files: Vec<FileId>) -> Vec<FileId> {
+    let mut dead = Vec::new();
+    for file in files {
+        if let Some(count) = refs.get_mut(&file) {
+            *count = count.saturating_sub(1);
+            if *count == 0 {
+                refs.remove(&file);
+                dead.push(file);
+            }
+        }
+    }
+    dead
+}
