@@ -2,7 +2,7 @@
 //! and must pass the conformance suite. `embedded` holds the parts that the in-process stores
 //! share. `guard` catches a storage engine's panics during drop.
 
-mod embedded;
+pub(crate) mod embedded;
 pub mod guard;
 pub mod journal;
 #[cfg(feature = "sled")]

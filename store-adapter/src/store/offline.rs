@@ -11,7 +11,7 @@ use crate::ids::{LogId, ShardId};
 use crate::store::{StoreError, StoredBatch};
 use crate::volume::Volume;
 
-pub use crate::backends::journal::{Finding, OfflineFile, OfflineLog};
+pub use crate::backends::embedded::offline::{Finding, OfflineFile, OfflineLog};
 
 /// The storage format of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

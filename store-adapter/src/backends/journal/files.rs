@@ -17,6 +17,7 @@ use super::read::errors::ReadFailures;
 use super::read::zero_copy::{Mark, OpenFile};
 use super::recovery::local_index::{IndexStore, stored_index};
 use super::recovery::scanner::{Scanner, Step};
+use crate::backends::embedded::dirs::journal_dir;
 use crate::ids::ShardId;
 use crate::volume::{Volume, VolumeError, VolumeFile, VolumePath};
 
@@ -26,18 +27,6 @@ const OPEN_MAX: usize = 64;
 const EXTENTS_MAX: usize = 400_000;
 /// Largest footer that is read, bytes.
 const FOOTER_MAX: u64 = 128 << 20;
-
-/// The directory of a shard.
-pub(crate) fn shard_dir(shard: ShardId) -> VolumePath {
-    VolumePath::root()
-        .join("__store")
-        .join(&format!("shard-{}", shard.0))
-}
-
-/// The directory of a shard's journal files.
-pub(crate) fn journal_dir(shard: ShardId) -> VolumePath {
-    shard_dir(shard).join("journal")
-}
 
 /// The path of a journal file.
 pub(crate) fn path(id: FileId) -> VolumePath {

@@ -21,7 +21,7 @@
 //! The writer's queue and the other parts shared with the kv store are in `backends/embedded`.
 
 mod catalog;
-pub(crate) mod files;
+mod files;
 pub(super) mod format;
 mod offline;
 mod read;
@@ -32,9 +32,9 @@ mod shard_task;
 mod store;
 mod write;
 
-#[cfg(feature = "sled")]
-pub(crate) use offline::finding;
-pub use offline::{Finding, OfflineFile, OfflineLog, OfflineShard, shards};
+pub use super::embedded::flush::FlushPolicy;
+pub use super::embedded::offline::{Finding, OfflineFile, OfflineLog};
+pub use offline::{OfflineShard, shards};
 pub use recovery::local_index::{IndexChange, IndexError, IndexStore, MemoryIndex};
 #[cfg(feature = "sled")]
 pub use recovery::sled_index::SledIndex;
@@ -47,19 +47,7 @@ use std::sync::atomic::AtomicU64;
 use parking_lot::Mutex;
 
 use crate::ids::BrokerId;
-use crate::store::{Durability, StoreError};
-use crate::volume::owned::OwnedError;
-use crate::volume::{Reserve, SpaceWatch, VolumeError};
-
-/// When a commit is acknowledged (`flush.policy`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum FlushPolicy {
-    /// After fdatasync, so the commit survives power loss.
-    #[default]
-    Fsync,
-    /// After the write, so the commit survives a process crash but not power loss.
-    Os,
-}
+use crate::volume::{Reserve, SpaceWatch};
 
 /// The store's metrics since the process started. The counters only increase.
 #[derive(Debug, Default)]
@@ -156,36 +144,5 @@ impl Default for JournalConfig {
             space: None,
             reserve: Reserve::None,
         }
-    }
-}
-
-impl FlushPolicy {
-    /// The durability that this policy gives a commit.
-    pub fn durability(self) -> Durability {
-        match self {
-            Self::Fsync => Durability::Fsync,
-            Self::Os => Durability::OsCache,
-        }
-    }
-}
-
-/// Converts a volume error to a store error that tells the caller nothing was applied.
-pub(crate) fn volume_error(error: &VolumeError) -> StoreError {
-    match error {
-        VolumeError::NoSpace { path } => StoreError::Full { path: path.clone() },
-        VolumeError::TooManyOpenFiles { .. } => StoreError::Unavailable(error.to_string()),
-        _ => StoreError::Offline(error.to_string()),
-    }
-}
-
-/// Converts an error on an owned file to a store error.
-pub(crate) fn owned_error(error: &OwnedError) -> StoreError {
-    match error {
-        OwnedError::Stale => StoreError::Fenced,
-        OwnedError::Damaged { path, why } => StoreError::Corrupt {
-            path: path.clone(),
-            why: why.clone(),
-        },
-        OwnedError::NotApplied(cause) | OwnedError::MaybeApplied(cause) => volume_error(cause),
     }
 }

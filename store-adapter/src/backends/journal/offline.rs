@@ -10,8 +10,9 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+use super::JournalCounters;
 use super::catalog::{Replay, Table};
-use super::files::{Files, path, shard_dir};
+use super::files::{Files, path};
 use super::format::extents::{LogIndex, Segment};
 use super::format::file_header::FileId;
 use super::format::newest_file;
@@ -24,61 +25,16 @@ use super::recovery::open_shard::{SEALS_MAX, decode_seals, index_logs, list, sea
 use super::recovery::scanner::{Scanner, Step};
 use super::recovery::source_files::{open_sources, read_source};
 use super::shard::{Log, Shard};
-use super::{JournalCounters, volume_error};
+use crate::backends::embedded::dirs::shard_dir;
+use crate::backends::embedded::errors::volume_error;
+use crate::backends::embedded::offline::{Finding, OfflineFile, OfflineLog, finding};
 use crate::backends::embedded::queue::Queue;
-use crate::ids::{LeaderEpoch, LogId, ShardId};
-use crate::store::{Bounds, FetchedBatch, StoreError, StoredBatch};
+use crate::ids::{LogId, ShardId};
+use crate::store::{FetchedBatch, StoreError, StoredBatch};
 use crate::volume::{Volume, VolumePath};
 
 /// Maximum bytes per read when iterating over a log.
 const READ_BYTES: usize = 1 << 20;
-
-/// A log's state on the volume.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OfflineLog {
-    /// The log's ID.
-    pub id: LogId,
-    /// The topic's name at creation.
-    pub name: String,
-    /// The log start and end offsets.
-    pub bounds: Bounds,
-    /// The leader epoch that may write to the log.
-    pub epoch: Option<LeaderEpoch>,
-    /// The leader epoch of its last batch.
-    pub last_epoch: Option<LeaderEpoch>,
-    /// Approximate size in bytes from the log start offset on.
-    pub bytes: u64,
-    /// The error that would keep the log offline, if any.
-    pub damaged: Option<StoreError>,
-}
-
-/// A journal file's state on the volume.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OfflineFile {
-    /// Its path on the volume.
-    pub path: String,
-    /// Valid length in bytes, including the footer.
-    pub bytes: u64,
-    /// Whether it ends with a footer.
-    pub footer: bool,
-    /// Approximate bytes of live data.
-    pub needed: u64,
-    /// Number of logs with live data in the file.
-    pub logs: usize,
-    /// Size in bytes of an incomplete write at the end of the file.
-    pub torn_bytes: u64,
-    /// Whether the file is corrupt.
-    pub damaged: bool,
-}
-
-/// A problem found by a check.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    /// The affected path on the volume.
-    pub path: String,
-    /// A description of the problem.
-    pub what: String,
-}
 
 /// A read-only view of a shard.
 #[derive(Debug)]
@@ -335,23 +291,6 @@ impl OfflineShard {
                 }
             }
         }
-    }
-}
-
-/// The finding for a log that cannot be read.
-pub(crate) fn finding(name: &str, id: LogId, error: &StoreError) -> Finding {
-    let what = match error {
-        StoreError::Corrupt { path, why } => {
-            return Finding {
-                path: path.clone(),
-                what: format!("{name}-{} ({}): {why}", id.partition, id.topic),
-            };
-        }
-        other => other.to_string(),
-    };
-    Finding {
-        path: "__store".to_owned(),
-        what: format!("{name}-{} ({}): {what}", id.partition, id.topic),
     }
 }
 

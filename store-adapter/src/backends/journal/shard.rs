@@ -5,9 +5,9 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use super::files::shard_dir;
 use super::format::extents::LogIndex;
 use super::reclaim::compaction_queue::CompactionQueue;
+use crate::backends::embedded::dirs::shard_dir;
 use crate::backends::embedded::queue::Queue;
 use crate::backends::embedded::shards::QueuedShard;
 use crate::ids::{LogId, ShardId};

@@ -6,7 +6,7 @@ use super::format::file_header::FileId;
 use super::recovery::open_shard::{self, OpenRequest};
 use super::shard::Shard;
 use super::write::writer::{Writer, WriterDeps};
-use crate::backends::embedded::queue::Reply;
+use crate::backends::embedded::queue::{Reply, respond};
 use crate::ids::OwnerEpoch;
 use crate::store::ShardInfo;
 use crate::volume::owned::OwnedFiles;
@@ -40,7 +40,7 @@ pub(super) async fn run_shard(
             let exists = |id: &FileId| id.shard != shard.id || deps.files.has(*id);
             deps.committed_lens.lock().retain(|id, _| exists(id));
             let writer = Writer::new(deps, shard, state);
-            crate::backends::embedded::queue::respond(opened, Ok(info));
+            respond(opened, Ok(info));
             let reclaim = Arc::clone(&writer.reclaim);
             let rewriter = Box::pin(writer.rewriter().run());
             let name = format!("journal-space-{}", shard_id.0);
@@ -52,7 +52,7 @@ pub(super) async fn run_shard(
         }
         Err(error) => {
             shard.queue.close(&error);
-            crate::backends::embedded::queue::respond(opened, Err(error));
+            respond(opened, Err(error));
         }
     }
 }

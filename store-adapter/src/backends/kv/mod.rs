@@ -34,8 +34,8 @@ pub(crate) use recovery::reject_kv_layout;
 pub(crate) use state::Replace;
 pub use store::KvStore;
 
-use crate::backends::journal::FlushPolicy;
-use crate::backends::journal::files::shard_dir;
+use crate::backends::embedded::dirs::shard_dir;
+use crate::backends::embedded::flush::FlushPolicy;
 use crate::ids::{BrokerId, ShardId};
 use crate::volume::{Reserve, SpaceWatch, VolumePath};
 

@@ -14,7 +14,8 @@ use super::rounds::{check_no_commit_lost, read_acknowledged, reject_newer_format
 use super::shard::{Log, Registry, Shard};
 use super::state::LogEntry;
 use super::{kv_dir, sled_dir};
-use crate::backends::journal::{Finding, OfflineFile, OfflineLog, finding, volume_error};
+use crate::backends::embedded::errors::volume_error;
+use crate::backends::embedded::offline::{Finding, OfflineFile, OfflineLog, finding};
 use crate::ids::{LogId, ShardId};
 use crate::store::{StoreError, StoredBatch};
 use crate::volume::{PosixVolume, Volume, VolumeError};

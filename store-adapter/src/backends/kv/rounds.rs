@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::kv_dir;
-use crate::backends::journal::volume_error;
+use crate::backends::embedded::errors::volume_error;
 use crate::ids::ShardId;
 use crate::store::StoreError;
 use crate::volume::{Volume, VolumeError, VolumeFile, VolumePath};

@@ -13,8 +13,8 @@ use serde::Deserialize;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Claim;
+use crate::backends::embedded::errors::{owned_error, volume_error};
 use crate::ids::{OwnerEpoch, ShardId};
-use crate::journal::{owned_error, volume_error};
 use crate::runtime::{Env, LogLimiter};
 use crate::store::StoreError;
 use crate::volume::owned::{Area, OwnedError, OwnedFiles};

@@ -11,9 +11,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::file_header::FileId;
-use crate::backends::journal::files::{path, shard_dir};
+use crate::backends::embedded::dirs::shard_dir;
+use crate::backends::embedded::errors::{owned_error, volume_error};
+use crate::backends::journal::files::path;
 use crate::backends::journal::recovery::source_files::Source;
-use crate::backends::journal::{owned_error, volume_error};
 use crate::ids::ShardId;
 use crate::store::StoreError;
 use crate::volume::owned::{Claim, OwnedError};

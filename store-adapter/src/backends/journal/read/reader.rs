@@ -13,6 +13,7 @@ use super::extract_batches::{Extractor, ReadState};
 use super::offset_ranges::pieces;
 use super::prefetch::{prefetch_next, read_ahead};
 use super::zero_copy::OpenFile;
+use crate::backends::embedded::dirs::journal_dir;
 use crate::backends::embedded::queue::{Reply, respond};
 use crate::backends::journal::files::{Files, path};
 use crate::backends::journal::format::extents::{
@@ -498,7 +499,7 @@ pub(crate) async fn next_intact_offset(files: &Files, log: &Log, offset: i64) ->
 
 pub(crate) fn missing(log: &Log, offset: i64) -> StoreError {
     StoreError::Corrupt {
-        path: crate::backends::journal::files::journal_dir(log.shard.id).to_string(),
+        path: journal_dir(log.shard.id).to_string(),
         why: format!("the index has no entry for offset {offset} of {}", log.id),
     }
 }

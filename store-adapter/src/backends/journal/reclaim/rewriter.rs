@@ -21,13 +21,14 @@ use super::compaction_filters::LogFilters;
 use super::copy_frames::{FileEncoder, FrameSink, LiveExtents, data_len, total_bytes};
 use super::read_windows::Windows;
 use super::select_files::ReclaimState;
+use crate::backends::embedded::flush::FlushPolicy;
+use crate::backends::journal::JournalConfig;
 use crate::backends::journal::files::{ClosedFile, Files, path};
 use crate::backends::journal::format::extents::{FileIndex, Segment, from_offset};
 use crate::backends::journal::format::file_header::{FILE_HEADER_LEN, FileHeader, FileId};
 use crate::backends::journal::shard::{Log, Registry, Shard};
 use crate::backends::journal::write::group_commit::footer;
 use crate::backends::journal::write::housekeeping::Job;
-use crate::backends::journal::{FlushPolicy, JournalConfig};
 use crate::fault::{Fault, planted};
 use crate::ids::LogId;
 use crate::runtime::{Env, Pace};
@@ -178,7 +179,7 @@ impl Rewriter {
         failed: RewriteError,
         skipped: &mut SkippedFiles,
     ) -> bool {
-        let path = path(id);
+        let path = crate::backends::journal::files::path(id);
         match failed {
             RewriteError::Closed | RewriteError::TooLittleGain | RewriteError::Cancelled => false,
             RewriteError::Corrupt(id) => {

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::local_index::{Anchor, IndexStore, put_file_index};
-use crate::backends::journal::files::{ClosedFile, Files, journal_dir, path};
+use crate::backends::embedded::dirs::journal_dir;
+use crate::backends::journal::files::{ClosedFile, Files, path};
 use crate::backends::journal::format::extents::{FileIndex, LogIndex, Segment};
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::write::housekeeping::apply;

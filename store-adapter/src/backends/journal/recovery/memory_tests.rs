@@ -7,8 +7,9 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::open_shard::init_file;
+use crate::backends::embedded::dirs::journal_dir;
 use crate::backends::journal::catalog::{Entry, Table};
-use crate::backends::journal::files::{journal_dir, path};
+use crate::backends::journal::files::path;
 use crate::backends::journal::format::extents::{Extent, FileIndex};
 use crate::backends::journal::format::file_header::{FILE_HEADER_LEN, FileHeader, FileId};
 use crate::backends::journal::write::group_commit::footer;

@@ -15,15 +15,17 @@ use super::base_file;
 use super::file_scan::{FileScan, gap_error};
 use super::local_index::{self, Anchor, Hint};
 use super::source_files::{newer_format, open_sources, read_source};
+use crate::backends::embedded::dirs::{journal_dir, shard_dir};
+use crate::backends::embedded::errors::{owned_error, volume_error};
+use crate::backends::embedded::flush::FlushPolicy;
 use crate::backends::journal::catalog::{Replay, Table};
-use crate::backends::journal::files::{Files, journal_dir, path, shard_dir};
+use crate::backends::journal::files::{Files, path};
 use crate::backends::journal::format::extents::{LogIndex, Segment};
 use crate::backends::journal::format::file_header::{
     FILE_HEADER_LEN, FileHeader, FileHeaderError, FileId,
 };
 use crate::backends::journal::format::newest_file;
 use crate::backends::journal::write::group_commit::checkpoint;
-use crate::backends::journal::{FlushPolicy, owned_error, volume_error};
 use crate::fault::{Fault, planted};
 use crate::ids::{BrokerId, LogId, OwnerEpoch, ShardId};
 use crate::store::{ShardInfo, StoreError};

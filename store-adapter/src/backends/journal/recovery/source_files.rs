@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::file_scan::FileScan;
 use super::local_index::{Anchor, Hint, IndexStore, stored_index};
 use super::scanner::{CHECKPOINTS, ScannedCommit, ScannedFrame, Scanner, Step};
+use crate::backends::embedded::errors::volume_error;
 use crate::backends::journal::catalog::Replay;
 use crate::backends::journal::files::{ClosedFile, path, read_footer};
 use crate::backends::journal::format::extents::FileIndex;
@@ -19,7 +20,6 @@ use crate::backends::journal::format::file_header::{
 };
 use crate::backends::journal::format::frame::Kind;
 use crate::backends::journal::format::payload::CatalogueEntry;
-use crate::backends::journal::volume_error;
 use crate::store::StoreError;
 use crate::volume::{Volume, VolumeError, VolumeFile};
 

@@ -6,13 +6,14 @@ use std::sync::atomic::Ordering;
 use super::group_commit::footer;
 use super::housekeeping::Job;
 use super::writer::Writer;
+use crate::backends::embedded::dirs::journal_dir;
+use crate::backends::embedded::errors::{owned_error, volume_error};
+use crate::backends::embedded::flush::FlushPolicy;
 use crate::backends::embedded::queue::{Reply, respond};
-use crate::backends::journal::FlushPolicy;
-use crate::backends::journal::files::{ClosedFile, journal_dir, path};
+use crate::backends::journal::files::{ClosedFile, path};
 use crate::backends::journal::format::extents::FileIndex;
 use crate::backends::journal::format::file_header::{FileHeader, FileId};
 use crate::backends::journal::format::newest_file;
-use crate::backends::journal::owned_error;
 use crate::backends::journal::recovery::open_shard::{ActiveFile, init_file};
 use crate::store::StoreError;
 use crate::volume::VolumeError;
@@ -88,10 +89,7 @@ impl Writer {
             0 => Ok(()),
             _ => self.roll().await,
         };
-        respond(
-            reply,
-            outcome.map_err(|error| crate::backends::journal::volume_error(&error)),
-        );
+        respond(reply, outcome.map_err(|error| volume_error(&error)));
     }
 
     /// Records the new file in `newest.json`. If the outcome is unknown, the file can be neither
@@ -172,10 +170,7 @@ impl Writer {
         self.reclaim.stopped.cancel();
         self.deps.registry.remove_shard(self.shard.id);
         self.logs.clear();
-        respond(
-            reply,
-            outcome.map_err(|error| crate::backends::journal::volume_error(&error)),
-        );
+        respond(reply, outcome.map_err(|error| volume_error(&error)));
     }
 }
 

@@ -14,7 +14,10 @@ use tokio::sync::{mpsc, watch};
 
 use super::group_commit::{Encoded, Pending, Plan};
 use super::housekeeping::Job;
+use crate::backends::embedded::errors::{owned_error, volume_error};
+use crate::backends::embedded::flush::FlushPolicy;
 use crate::backends::embedded::queue::{Command, Queued, respond};
+use crate::backends::journal::JournalConfig;
 use crate::backends::journal::catalog::{Entry, Table, to_catalogue};
 use crate::backends::journal::files::{Files, path};
 use crate::backends::journal::format::file_header::FileId;
@@ -23,7 +26,6 @@ use crate::backends::journal::reclaim::select_files::ReclaimState;
 use crate::backends::journal::recovery::local_index::Changes;
 use crate::backends::journal::recovery::open_shard::{ActiveFile, RecoveredShard};
 use crate::backends::journal::shard::{Log, Registry, Shard};
-use crate::backends::journal::{FlushPolicy, JournalConfig};
 use crate::fault::{Fault, planted};
 use crate::ids::LogId;
 use crate::runtime::Env;
@@ -267,7 +269,7 @@ impl Writer {
     /// Handles a failed roll away from an unusable file. A full disk may be temporary; any other
     /// error takes the shard offline.
     fn roll_failed(&self, error: &VolumeError) -> StoreError {
-        let error = crate::backends::journal::volume_error(error);
+        let error = volume_error(error);
         if matches!(error, StoreError::Full { .. }) {
             return error;
         }
@@ -301,7 +303,7 @@ impl Writer {
 
     fn lost_claim(&self, pending: Vec<Pending>, error: &OwnedError, written: bool) {
         let fenced = *error == OwnedError::Stale;
-        let shard_error = match crate::backends::journal::owned_error(error) {
+        let shard_error = match owned_error(error) {
             StoreError::Fenced => StoreError::Fenced,
             other => StoreError::Offline(other.to_string()),
         };
