@@ -12,11 +12,15 @@ use store_adapter::runtime::Env;
 use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 use store_adapter::volume::{Overlay, Volume, VolumeError};
 
+use super::config::NodeConfig;
+use super::corruption::CorruptFile;
+use super::error::StartError;
+use super::handle::ClusterNode;
 use super::inspect::SharedFiles;
-use super::{ClusterNode, CorruptFile, Levels, NodeConfig, StartError};
 use crate::service::fences::{FenceFileError, FenceFiles};
 use crate::service::groups::{FoundGroup, GroupFileError, GroupFiles};
 use crate::service::marker_queue::QueueFiles;
+use crate::service::metadata::settings::Levels;
 use crate::service::producer_ids::{BlockFile, BlockFileError};
 use crate::service::txns::{SlotFileError, SlotFiles};
 use crate::volume::layout::{self, StateFile};

@@ -14,18 +14,17 @@ use store_adapter::volume::VolumeError;
 use store_adapter::volume::owned::{Claim, OwnedError};
 use uuid::Uuid;
 
-use super::NewTopic;
 use super::balance;
-use super::boot::NodeContext;
+use super::context::NodeContext;
 use super::error::{StartError, TopicError};
-use super::features::FinalizedFeatures;
 use super::files::Files;
 use super::files::topics::{KnownState, LoadedTopic, TopicFiles};
 use super::membership::{Member, Membership};
 use super::placement::{self, Inputs};
-use super::topic_limits::{check_added_partitions, check_configs, check_new};
-use super::topic_name;
-use super::view::{Assignment, ClusterView, Topic, TopicIndex};
+use super::topic_limits::{NewTopic, check_added_partitions, check_configs, check_new};
+use crate::service::metadata::settings::FinalizedFeatures;
+use crate::service::metadata::topic_name;
+use crate::service::metadata::view::{Assignment, ClusterView, Topic, TopicIndex};
 use crate::volume::format::{AssignmentFile, ClusterFile, Health};
 use crate::volume::layout::StateFile;
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use store_adapter::ids::BrokerId;
 use store_adapter::volume::{Volume, VolumeError, VolumePath};
 
-use super::files::failure::Failure;
 use crate::volume::layout;
 
 /// Maximum reports, and maximum quarantine copies. Further corruption is only logged.
@@ -25,6 +25,14 @@ pub struct CorruptFile {
     pub copy: Option<String>,
     /// When it was found, ms since the Unix epoch.
     pub found_ms: i64,
+}
+
+/// A failed write of coordinator state.
+#[derive(Debug)]
+pub(super) struct Failure {
+    pub(super) path: VolumePath,
+    pub(super) cause: String,
+    pub(super) at: Duration,
 }
 
 /// The corrupt files found since this process started, by path.

@@ -173,7 +173,7 @@ impl From<OwnedError> for NodeError {
 pub enum TopicError {
     /// Not a legal name.
     #[error(transparent)]
-    InvalidName(#[from] super::topic_name::NameError),
+    InvalidName(#[from] crate::service::metadata::topic_name::NameError),
     /// A topic of that name exists.
     #[error("topic {name:?} already exists")]
     AlreadyExists {
@@ -236,4 +236,12 @@ pub enum TopicError {
     /// The node has stopped.
     #[error("the broker has stopped")]
     Stopped,
+}
+
+pub(super) fn is_disk_full(error: &OwnedError) -> bool {
+    use OwnedError::{MaybeApplied, NotApplied};
+    matches!(
+        error,
+        NotApplied(VolumeError::NoSpace { .. }) | MaybeApplied(VolumeError::NoSpace { .. })
+    )
 }

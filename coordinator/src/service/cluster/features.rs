@@ -1,40 +1,12 @@
-//! Finalized feature levels (KIP-584) and dynamic broker configs, both stored in `cluster.json`.
-
-use std::collections::BTreeMap;
+//! Changes the finalized feature levels (KIP-584) and dynamic broker configs in `cluster.json`.
 
 use store_adapter::volume::owned::OwnedError;
 
 use super::controller::Controller;
 use super::error::NodeError;
+use crate::service::metadata::settings::{Configs, Levels};
 use crate::volume::format::ClusterFile;
 use crate::volume::layout::StateFile;
-
-/// Levels of features by their Kafka names.
-pub type Levels = BTreeMap<String, i16>;
-
-/// Configs that were set, by Kafka's names.
-pub type Configs = BTreeMap<String, String>;
-
-/// Dynamic broker configs by broker ID. The empty key holds the cluster-wide defaults.
-pub type BrokerConfigs = BTreeMap<String, Configs>;
-
-/// The features that the cluster has finalized.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct FinalizedFeatures {
-    /// Their levels; 0 is off.
-    pub levels: Levels,
-    /// Starts at 0 and increases with every change.
-    pub epoch: i64,
-}
-
-impl FinalizedFeatures {
-    pub(super) fn of(cluster: &ClusterFile) -> Self {
-        Self {
-            levels: cluster.features.clone(),
-            epoch: cluster.features_epoch,
-        }
-    }
-}
 
 /// Returns `cluster` with its missing feature levels taken from `initial`; `None` if it has all.
 pub(super) fn with_missing_levels(cluster: &ClusterFile, initial: &Levels) -> Option<ClusterFile> {
@@ -120,6 +92,7 @@ impl Controller {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::service::cluster::BrokerConfigs;
     use crate::volume::format::Extra;
 
     #[test]

@@ -4,12 +4,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use store_adapter::ids::{BrokerId, OwnerEpoch};
-use store_adapter::volume::owned::Area;
-use tokio::sync::{oneshot, watch};
+use store_adapter::ids::BrokerId;
 
-use super::watcher::WatcherCommand;
-use super::{ClusterNode, NodeConfig, NodeError};
+use super::config::{HEARTBEAT_INTERVAL, NodeConfig};
 use crate::volume::format::{Health, Listener, MemberInfo, Registration};
 
 /// The version of the protocol between brokers.
@@ -68,7 +65,7 @@ impl Membership {
             store: store.to_owned(),
             exclusive: None,
             retention: String::new(),
-            heartbeat_interval: super::watcher::HEARTBEAT_INTERVAL,
+            heartbeat_interval: HEARTBEAT_INTERVAL,
             session_timeout: Duration::from_millis(3500),
             rebalance: true,
             polls_sparingly: false,
@@ -169,66 +166,4 @@ pub struct Roster {
     pub(super) claim_number: Option<u64>,
     /// The live controller, if this broker cannot be in its cluster.
     pub(super) rejected_by: Option<Member>,
-}
-
-impl ClusterNode {
-    /// Subscribes to changes of the registered brokers.
-    pub fn roster(&self) -> watch::Receiver<Roster> {
-        self.roster.clone()
-    }
-
-    /// Whether the volume has had several brokers at once.
-    pub fn is_shared(&self) -> bool {
-        self.view.borrow().assignment.is_shared
-    }
-
-    /// Whether this broker is the controller, as far as it knows.
-    pub fn is_controller(&self) -> bool {
-        self.state.is_controller() && self.view.borrow().assignment.controller == self.broker
-    }
-
-    /// Whether the view can be trusted. False from the time this broker has lost contact with its
-    /// cluster for the session timeout until it has reread the assignment.
-    pub fn is_current(&self) -> bool {
-        self.state.is_current()
-    }
-
-    /// The cluster's secret, once the volume is shared.
-    pub fn secret(&self) -> Option<Secret> {
-        self.state.secret()
-    }
-
-    /// Publishes the address at which other brokers can connect to this one.
-    pub fn set_peer_address(&self, address: String) {
-        // A stopped broker needs no address.
-        self.watcher_commands
-            .send(WatcherCommand::Peer(address))
-            .unwrap_or_default();
-    }
-
-    /// Reads the registrations and the assignment now. Returns whether the view is up to date.
-    /// Concurrent calls share one read.
-    pub async fn refresh(&self) -> bool {
-        let (reply, done) = oneshot::channel();
-        self.watcher_commands
-            .send(WatcherCommand::Refresh(reply))
-            .is_ok()
-            && done.await.unwrap_or(false)
-    }
-
-    /// Checks on the volume that `area` has not been taken over since `epoch`. The check begins
-    /// after this call (`INV-V2`), and concurrent calls share it.
-    ///
-    /// # Errors
-    /// [`NodeError::NotLeader`] after a takeover; any other error if the owner is unknown.
-    pub async fn confirm_owner(&self, area: Area, epoch: OwnerEpoch) -> Result<(), NodeError> {
-        let present = self.owners.read(area).await?;
-        let is_newer = present.is_some_and(|present| {
-            present.epoch > epoch || (present.epoch == epoch && present.broker != self.broker)
-        });
-        if is_newer {
-            return Err(NodeError::NotLeader);
-        }
-        Ok(())
-    }
 }

@@ -11,14 +11,15 @@ use uuid::Uuid;
 
 use super::controller::Controller;
 use super::error::{NodeError, StartError, TopicError};
-use super::features::{Configs, Levels};
 use super::files::partitions::{PartitionContent, PartitionFile, PartitionStore};
+use super::identity;
 use super::membership::Roster;
-use super::node_state::{self, Writer};
+use super::node_state::{self, NodeStatus, Writer};
 use super::security::Change;
-use super::view::Topic;
+use super::topic_limits::NewTopic;
 use super::watcher::{Shared, WatcherCommand};
-use super::{NewTopic, NodeStatus, boot};
+use crate::service::metadata::settings::{Configs, Levels};
+use crate::service::metadata::view::Topic;
 use crate::volume::format::Health;
 
 /// Commands that may share one write of the assignment.
@@ -98,7 +99,7 @@ impl Node {
     /// Becomes the controller under `claim`.
     pub(super) async fn become_controller(&mut self, claim: Claim) -> Result<(), StartError> {
         let (context, files) = (&self.shared.context, &self.shared.files);
-        let cluster = boot::load_or_create_cluster(context, files, &claim).await?;
+        let cluster = identity::load_or_create_cluster(context, files, &claim).await?;
         let members = self.roster.borrow().members.clone();
         let controller = Controller::load(context, files, claim, &cluster, &members).await?;
         if controller.is_shared() {

@@ -6,14 +6,27 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use store_adapter::runtime::{Clock, LogLimiter};
-use store_adapter::volume::VolumeError;
 use store_adapter::volume::owned::OwnedError;
 use tokio::sync::watch;
 
-use super::{ClusterView, NodeStatus, Secret, SecurityView};
+use super::error::is_disk_full;
+use super::membership::Secret;
+use super::security::SecurityView;
+use crate::service::metadata::view::ClusterView;
 
 /// The lease of a single broker, which never expires.
 const UNLIMITED: u64 = u64::MAX;
+
+/// Whether this process is running, fenced or stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeStatus {
+    /// The process is serving requests.
+    Running,
+    /// A newer process has taken over, so this one's writes no longer take effect.
+    Fenced,
+    /// The process was shut down.
+    Stopped,
+}
 
 /// Which task writes to the volume.
 #[derive(Debug, Clone, Copy)]
@@ -133,14 +146,6 @@ impl NodeState {
             tracing::info!("heartbeat and assignment writes to the volume have recovered");
         }
     }
-}
-
-pub(super) fn is_disk_full(error: &OwnedError) -> bool {
-    use OwnedError::{MaybeApplied, NotApplied};
-    matches!(
-        error,
-        NotApplied(VolumeError::NoSpace { .. }) | MaybeApplied(VolumeError::NoSpace { .. })
-    )
 }
 
 /// Publishes `view` to readers, unless they already have it or a newer one.

@@ -6,7 +6,7 @@ use store_adapter::runtime::Env;
 use store_adapter::volume::owned::{Area, CurrentOwner, OwnedError, OwnedFiles};
 use tokio::sync::{mpsc, oneshot};
 
-use super::NodeError;
+use super::error::NodeError;
 
 type OwnerResult = Result<Option<CurrentOwner>, OwnedError>;
 

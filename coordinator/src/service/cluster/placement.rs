@@ -9,7 +9,7 @@ use store_adapter::ids::{BrokerId, ShardId};
 
 use super::balance;
 use super::membership::Member;
-use super::view::TopicIndex;
+use crate::service::metadata::view::TopicIndex;
 use crate::volume::format::{
     AssignmentFile, BrokerEntry, Extra, Health, PartitionEntry, Role, SlotEntry, rfc3339,
 };
@@ -208,8 +208,8 @@ mod tests {
     use uuid::Uuid;
 
     use super::super::liveness::tests::member;
-    use super::super::view::Topic;
     use super::*;
+    use crate::service::metadata::view::Topic;
 
     fn topics(list: &[(&str, &[u32])]) -> TopicIndex {
         let mut index = TopicIndex::default();

@@ -13,15 +13,18 @@ use store_adapter::volume::Volume;
 use store_adapter::volume::owned::{Area, OwnedFiles};
 use uuid::Uuid;
 
+use super::error::StartError;
 use super::files::Files;
+use super::files::partitions::PartitionFile;
 use super::files::topics::TopicFiles;
-use super::{
-    ClusterNode, PartitionFile, SharedFiles, StartError, Topic, TopicIndex, audit, topic_limits,
-};
+use super::handle::ClusterNode;
+use super::inspect::SharedFiles;
+use super::{audit, topic_limits};
 use crate::machine::producer::Image;
 use crate::machine::producer::id_block::{BROKER_ID_MAX, LOCAL_MAX};
 use crate::machine::txn::TxnState;
 use crate::service::groups::{FoundGroup, GroupFiles as _};
+use crate::service::metadata::view::{Topic, TopicIndex};
 use crate::service::txns::SlotFiles as _;
 use crate::volume::format::{
     Extra, GROUP_SLOTS, GroupOffsetsFile, IdBlockFile, Manifest, PartitionEntry, ProducerSnapshot,

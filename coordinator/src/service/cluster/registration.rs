@@ -14,12 +14,12 @@ use store_adapter::local::Host;
 use store_adapter::volume::owned::{Claim, OwnedError};
 use store_adapter::volume::{DirEntry, VolumeError};
 
-use super::boot::NodeContext;
+use super::config::HEARTBEAT_INTERVAL;
+use super::context::NodeContext;
 use super::error::StartError;
 use super::files::Files;
 use super::liveness::{OtherBrokers, WatchedBroker};
 use super::membership;
-use super::watcher::HEARTBEAT_INTERVAL;
 use crate::volume::format::{self, Extra, Format, FormatError, MemberInfo, Registration};
 use crate::volume::layout::{self, StateFile};
 

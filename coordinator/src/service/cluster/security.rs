@@ -17,13 +17,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use store_adapter::volume::VolumeError;
 use store_adapter::volume::owned::OwnedError;
-use tokio::sync::oneshot;
 
 use super::controller::Controller;
+use super::error::NodeError;
 use super::files::Files;
-use super::node::Command;
-use super::watcher::WatcherCommand;
-use super::{ClusterNode, NodeError};
 use crate::machine::acl::{Acl, Acls};
 use crate::volume::format::{self, ClusterFile, Credential, Format, SecurityFile};
 use crate::volume::layout::{StateFile, security_path};
@@ -67,7 +64,7 @@ impl SecurityView {
     }
 }
 
-type Edit<T> = Box<dyn FnOnce(&mut BTreeSet<T>) + Send>;
+pub(super) type Edit<T> = Box<dyn FnOnce(&mut BTreeSet<T>) + Send>;
 
 pub(super) enum Change {
     Acls(Edit<Acl>),
@@ -264,55 +261,5 @@ impl SecurityFollower {
         {
             view.decoy = decoy.pop_first().map(Arc::new);
         }
-    }
-}
-
-impl ClusterNode {
-    /// Loads ACLs and credentials, and keeps [`ClusterNode::security`] up to date from now on.
-    ///
-    /// # Errors
-    /// Which file is corrupt, lost or unreadable.
-    pub async fn follow_security(&self) -> Result<(), String> {
-        let (reply, loaded) = oneshot::channel();
-        self.watcher_commands
-            .send(WatcherCommand::FollowSecurity(reply))
-            .unwrap_or_default();
-        let stopped = |_| Err(NodeError::Stopped.to_string());
-        loaded.await.unwrap_or_else(stopped)
-    }
-
-    /// The current ACLs and credentials.
-    pub fn security(&self) -> Arc<SecurityView> {
-        self.state.security.read().clone()
-    }
-
-    /// Edits the ACLs; only the controller can. On success they are durable and in effect on this
-    /// broker. After `Unavailable` either the old or the new ACLs apply.
-    pub async fn change_acls<R: Send + 'static>(
-        &self,
-        edit: impl FnOnce(&mut BTreeSet<Acl>) -> R + Send + 'static,
-    ) -> Result<R, NodeError> {
-        self.change_security(Change::Acls, edit).await
-    }
-
-    /// Like [`ClusterNode::change_acls`], for SCRAM credentials.
-    pub async fn change_credentials<R: Send + 'static>(
-        &self,
-        edit: impl FnOnce(&mut BTreeSet<Credential>) -> R + Send + 'static,
-    ) -> Result<R, NodeError> {
-        self.change_security(Change::Credentials, edit).await
-    }
-
-    async fn change_security<T, R: Send + 'static>(
-        &self,
-        kind: fn(Edit<T>) -> Change,
-        edit: impl FnOnce(&mut BTreeSet<T>) -> R + Send + 'static,
-    ) -> Result<R, NodeError> {
-        let (reply, result) = oneshot::channel();
-        let change = kind(Box::new(|entries| drop(reply.send(edit(entries)))));
-        let written = self.request(|reply| Command::Security(change, reply)).await;
-        written.unwrap_or(Err(NodeError::Stopped))?;
-        self.refresh().await;
-        result.await.map_err(|_| NodeError::Stopped)
     }
 }

@@ -11,11 +11,11 @@ use store_adapter::volume::VolumeError;
 use store_adapter::volume::owned::OwnedError;
 
 use super::controller::Controller;
-use super::features::FinalizedFeatures;
 use super::files::Files;
 use super::membership::{Member, Secret};
-use super::topic_dirs::TopicDirs;
-use super::view::{Assignment, ClusterView, Topic, TopicIndex};
+use crate::service::metadata::settings::FinalizedFeatures;
+use crate::service::metadata::topic_dirs::TopicDirs;
+use crate::service::metadata::view::{Assignment, ClusterView, Topic, TopicIndex};
 use crate::volume::format::{
     self, AssignmentFile, Catalog, CatalogTopic, Format, Health, SHARED_VERSION, SecretFile,
 };

@@ -5,9 +5,27 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::error::TopicError;
-use super::topic_name::{self, NameError};
-use super::view::TopicIndex;
-use super::{CONFIGS_LEN_MAX, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
+use crate::service::metadata::topic_name::{self, NameError};
+use crate::service::metadata::view::TopicIndex;
+
+/// Maximum partitions per topic. Kafka has no such limit; this one bounds the memory that a single
+/// request can allocate.
+pub const TOPIC_PARTITIONS_MAX: u32 = 10_000;
+/// Maximum partitions per cluster, because the assignment file lists every one.
+pub const PARTITIONS_MAX: usize = 200_000;
+/// Maximum total size of a topic's config keys and values, in bytes.
+pub const CONFIGS_LEN_MAX: usize = 64 << 10;
+
+/// A topic to be created.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewTopic {
+    /// The topic name.
+    pub name: String,
+    /// Number of partitions, 1 to [`TOPIC_PARTITIONS_MAX`].
+    pub partitions: u32,
+    /// Configs under their Kafka names, validated by the caller.
+    pub configs: BTreeMap<String, String>,
+}
 
 /// Checks that a topic with this name and partition count can be added to `topics`.
 pub(super) fn check_new(

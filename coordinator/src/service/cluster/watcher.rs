@@ -10,19 +10,19 @@ use store_adapter::volume::VolumeError;
 use store_adapter::volume::owned::{Area, OwnedError, OwnedFiles};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::boot::NodeContext;
+use super::config::HEARTBEAT_INTERVAL;
+use super::context::NodeContext;
 use super::files::Files;
 use super::liveness::{self, ControllerRole, Election, OtherBrokers};
 use super::membership::{self, Member, Membership, Roster};
 use super::node_state::{self, NodeState, Writer};
 use super::registration::{self, Heartbeat};
 use super::security::SecurityFollower;
-use super::{ClusterView, sharing};
+use super::sharing;
+use crate::service::metadata::view::ClusterView;
 use crate::volume::format::{self, AssignmentFile, Format, Health, Registration};
 use crate::volume::layout::{self, StateFile};
 
-/// The default interval between heartbeats.
-pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How many times per heartbeat interval a clustered broker polls the other brokers' files.
 const POLLS_PER_BEAT: u32 = 4;
 /// Length of the assignment's prefix that contains its controller epoch and version.
@@ -110,7 +110,7 @@ impl Watcher {
                         reply.send(self.follow_security().await).unwrap_or_default();
                     }
                     WatcherCommand::Peer(address) => {
-                        self.heartbeat.edit(|own| own.peer = Some(address))
+                        self.heartbeat.edit(|own| own.peer = Some(address));
                     }
                     WatcherCommand::Drain if self.is_clustered() => {
                         self.heartbeat.edit(|own| own.draining = true);

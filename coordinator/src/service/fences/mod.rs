@@ -8,16 +8,16 @@
 mod table;
 mod worker;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use store_adapter::ids::{BrokerId, ProducerId};
+use store_adapter::ids::BrokerId;
 use store_adapter::runtime::{BoxFuture, Env};
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::table::FenceTable;
+pub use crate::service::txns::last_use::LastUse;
 
 use self::worker::{Request, Worker};
 use crate::machine::txn::Fence;
@@ -45,13 +45,6 @@ pub trait FenceFiles: Send + Sync + Debug + 'static {
     /// Reads the other brokers' files. For an unreadable or corrupt file, returns its last known
     /// content.
     fn others(&self) -> BoxFuture<'_, Vec<(BrokerId, Arc<FencesFile>)>>;
-}
-
-/// Reports when producer IDs were last used.
-pub trait LastUse: Send + Sync + Debug + 'static {
-    /// The last use, in ms since the Unix epoch, of each of `producers` that belongs to a
-    /// transactional ID; `None` if that is currently unknown. Never blocks.
-    fn last_use(&self, producers: &BTreeSet<ProducerId>) -> Option<BTreeMap<ProducerId, i64>>;
 }
 
 /// A shared handle to the fence service. Dropping the last clone ends its I/O task.

@@ -1,6 +1,6 @@
 //! Tests of the fence service, over fake files with injected failures.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use store_adapter::ids::{ProducerEpoch, ProducerId};

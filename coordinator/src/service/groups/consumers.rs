@@ -12,7 +12,7 @@ use crate::machine::group::consumer::{
     Partition, Resolved, Revision, Roster, Topics, by_name,
 };
 use crate::machine::group::{GroupError, Now};
-use crate::service::cluster::ClusterView;
+use crate::service::metadata::view::ClusterView;
 
 /// Group configs are stored with the broker configs, keyed by this prefix and the group ID.
 pub const GROUP_CONFIGS_PREFIX: &str = "group/";

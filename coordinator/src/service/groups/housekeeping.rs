@@ -15,7 +15,7 @@ use super::writers::WriteQueue;
 use super::{CellState, Groups};
 use crate::machine::group::classic::ClassicState;
 use crate::machine::group::offsets::Retention;
-use crate::service::cluster::{ClusterView, TopicIndex};
+use crate::service::metadata::view::{ClusterView, TopicIndex};
 
 /// The task that maintains offsets.
 #[derive(Debug)]

@@ -12,7 +12,7 @@ use super::housekeeping::Housekeeper;
 use super::loader::{Assigned, Loader};
 use super::writers::{OffsetCounters, WriteQueue, Writer};
 use super::{Groups, Route};
-use crate::service::cluster::ClusterView;
+use crate::service::metadata::view::ClusterView;
 
 /// A shared handle to the offset service. Dropping the last clone ends its tasks.
 #[derive(Debug, Clone)]

@@ -15,7 +15,7 @@ use crate::machine::group::offsets::{
     CommitContext, Decided, Fetched, Membership, NewOffset, NewTxn, StageError, TxnEnd,
 };
 use crate::machine::group::{GroupError, Now};
-use crate::service::cluster::TopicIndex;
+use crate::service::metadata::view::TopicIndex;
 
 /// Settings for committed offsets.
 #[derive(Debug, Clone)]

@@ -1,11 +1,11 @@
-//! Finds a group's coordinator in the cluster's slot assignment.
+//! The interface through which the group service finds a group's coordinator.
 
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use store_adapter::ids::BrokerId;
 
-use crate::service::cluster::{ClusterNode, ClusterView};
+use crate::service::metadata::view::ClusterView;
 
 /// A group's coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,26 +34,5 @@ pub trait GroupRouting: Send + Sync + Debug + 'static {
     /// The topics and configs that consumer groups work with.
     fn cluster(&self) -> Option<Arc<ClusterView>> {
         None
-    }
-}
-
-impl GroupRouting for ClusterNode {
-    fn is_current(&self) -> bool {
-        Self::is_current(self)
-    }
-
-    fn cluster(&self) -> Option<Arc<ClusterView>> {
-        Some(self.view())
-    }
-
-    fn route(&self, group: &str) -> Route {
-        match self.view().assignment.group_slot(group) {
-            Some((slot, owner)) if owner.broker == self.broker() => Route::Here {
-                slot,
-                epoch: owner.epoch,
-            },
-            Some((_, owner)) => Route::Broker(owner.broker),
-            None => Route::Nobody,
-        }
     }
 }

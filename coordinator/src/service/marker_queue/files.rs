@@ -2,10 +2,10 @@
 
 use std::fmt::Debug;
 
-use store_adapter::ids::{BrokerId, ProducerEpoch, ProducerId};
 use store_adapter::runtime::BoxFuture;
 
 use super::ReceivedEntry;
+use crate::service::txns::queue_name::QueueName;
 use crate::volume::format::MarkerQueueFile;
 
 /// Why a marker queue file could not be written, read, renamed or removed.
@@ -32,17 +32,6 @@ pub enum QueueFileError {
     /// An I/O error. The operation may have been applied.
     #[error("failed to access the marker queue: {0}")]
     Unavailable(String),
-}
-
-/// The parts of an entry's path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct QueueName {
-    /// The receiving broker.
-    pub to: BrokerId,
-    /// The producer.
-    pub pid: ProducerId,
-    /// The epoch of the records.
-    pub record_epoch: ProducerEpoch,
 }
 
 /// The status of a queue entry.

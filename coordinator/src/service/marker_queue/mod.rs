@@ -16,8 +16,9 @@ use store_adapter::ids::{BrokerId, ProducerEpoch, ProducerId};
 use store_adapter::runtime::{BoxFuture, Env};
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::files::{ListedFile, QueueEntryStatus, QueueFileError, QueueFiles, QueueName};
+pub use self::files::{ListedFile, QueueEntryStatus, QueueFileError, QueueFiles};
 pub use self::owner::SettleError;
+pub use crate::service::txns::queue_name::QueueName;
 
 use crate::service::txns::{Done, MarkerQueue, PortError};
 use crate::volume::format::MarkerQueueFile;

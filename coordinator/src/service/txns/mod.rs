@@ -12,8 +12,10 @@
 mod decide;
 mod files;
 mod ids;
+pub(super) mod last_use;
 mod passes;
 mod ports;
+pub(super) mod queue_name;
 mod slot;
 mod visit;
 mod writers;

@@ -12,13 +12,13 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::ports::PortError;
+use super::queue_name::QueueName;
 use super::slot::Slot;
 use super::{SlotCell, Txns};
 use crate::machine::txn::{
     self, AfterPersist, Change, Decision, Dispatch, EntryName, PendingWork, Plan, TxnEntry,
     TxnError,
 };
-use crate::service::marker_queue::QueueName;
 use crate::volume::format::MarkerQueueFile;
 
 /// An entry that must stay in a broker's marker queue until that broker confirms it.

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use store_adapter::ids::ProducerId;
 
 use super::Txns;
+use super::last_use::LastUse;
 use super::slot::{Phase, Slot};
 use crate::machine::txn::{self, Session, TopicPartitions, TxnEntry, TxnError};
-use crate::service::fences::LastUse;
 use crate::slot_hash::fnv1a32;
 
 /// Why a slot's IDs cannot be listed.

@@ -6,18 +6,12 @@ use std::time::Duration;
 use store_adapter::volume::VolumePath;
 use store_adapter::volume::owned::OwnedError;
 
-use super::super::node_state::is_disk_full;
 use super::Files;
+use crate::service::cluster::corruption::Failure;
+use crate::service::cluster::error::is_disk_full;
 
 /// How long a failure is reported if nothing writes its file again.
 const REPORTED_FOR: Duration = Duration::from_secs(30);
-
-#[derive(Debug)]
-pub(in crate::service::cluster) struct Failure {
-    path: VolumePath,
-    cause: String,
-    at: Duration,
-}
 
 impl Files {
     /// Records the outcome of a write. A takeover, corruption and a full disk are reported

@@ -12,8 +12,8 @@ use store_adapter::volume::{VolumeError, VolumePath};
 use tokio::sync::watch;
 
 use super::Files;
-use crate::service::cluster::view::ClusterView;
 use crate::service::fences::{FenceFileError, FenceFiles};
+use crate::service::metadata::view::ClusterView;
 use crate::volume::format::{self, FencesFile, Format};
 use crate::volume::layout::{self, StateFile};
 

@@ -2,7 +2,7 @@
 //! read and replace files, and to quarantine and report corrupt ones.
 
 pub(super) mod block;
-pub(super) mod failure;
+mod failure;
 pub(super) mod fences;
 mod group_names;
 pub(super) mod groups;

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::Files;
 use crate::service::cluster::error::NodeError;
-use crate::service::cluster::view::ClusterView;
+use crate::service::metadata::view::ClusterView;
 use crate::volume::format::{Format, Manifest, ProducerSnapshot, TxnIndexSnapshot};
 use crate::volume::layout::{self, StateFile};
 

@@ -16,10 +16,10 @@ use tokio::sync::watch;
 
 use super::Files;
 use super::txns::VolumeSlotFiles;
-use crate::service::cluster::view::ClusterView;
 use crate::service::marker_queue::{
     ListedFile, QueueEntryStatus, QueueFileError, QueueFiles, QueueName, ReceivedEntry,
 };
+use crate::service::metadata::view::ClusterView;
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{self, Format, MarkerQueueFile};
 use crate::volume::layout::{self, StateFile};

@@ -9,10 +9,10 @@ use store_adapter::volume::{VolumeError, VolumePath};
 use uuid::Uuid;
 
 use super::Files;
-use crate::service::cluster::TOPIC_PARTITIONS_MAX;
-use crate::service::cluster::topic_dirs::{self, TopicDirs};
-use crate::service::cluster::topic_name;
-use crate::service::cluster::view::{Topic, TopicIndex};
+use crate::service::cluster::topic_limits::TOPIC_PARTITIONS_MAX;
+use crate::service::metadata::topic_dirs::{self, TopicDirs};
+use crate::service::metadata::topic_name;
+use crate::service::metadata::view::{Topic, TopicIndex};
 use crate::volume::format::{
     self, AssignmentFile, Extra, Format, TopicConfigFile, TopicIdFile, TopicTombstone,
 };

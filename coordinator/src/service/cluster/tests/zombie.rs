@@ -21,6 +21,15 @@ fn log_of(topic: &Topic) -> LogId {
     }
 }
 
+/// The paths in `a` whose content differs in `b`.
+fn changed(a: &Files, b: &Files) -> Vec<String> {
+    let differs = |(path, _): &(&String, &Vec<u8>)| a.get(*path) != b.get(*path);
+    a.iter()
+        .filter(differs)
+        .map(|(path, _)| path.clone())
+        .collect()
+}
+
 /// The workload during which the first process is paused.
 async fn work(node: ClusterNode, kept: Arc<Topic>) -> Result<(), TopicError> {
     let log = log_of(&kept);
@@ -91,13 +100,6 @@ fn paused_at(at: u64, steps_before: u64) -> bool {
         files.remove("__cluster/brokers/kaas-0.json").unwrap();
         files.retain(|path, _| !path.contains("/w-"));
     }
-    let changed = |a: &Files, b: &Files| -> Vec<String> {
-        let differs = |(path, _): &(&String, &Vec<u8>)| a.get(*path) != b.get(*path);
-        a.iter()
-            .filter(differs)
-            .map(|(path, _)| path.clone())
-            .collect()
-    };
     let changed = [changed(&before, &after), changed(&after, &before)].concat();
     assert!(changed.is_empty(), "step {at}: {changed:?}");
     assert_eq!(*first.status().borrow(), NodeStatus::Fenced, "step {at}");

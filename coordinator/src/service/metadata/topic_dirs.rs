@@ -12,7 +12,7 @@ use crate::volume::layout;
 
 /// Topic directories, by topic name.
 #[derive(Debug, Default)]
-pub(super) struct TopicDirs {
+pub(in crate::service) struct TopicDirs {
     /// Topics whose directory is their name.
     plain: BTreeSet<String>,
     suffixed: SuffixedDirs,
@@ -22,17 +22,17 @@ pub(super) struct TopicDirs {
 
 /// The directories whose name has a `+N` suffix, by topic name. Clones share the map.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SuffixedDirs(Arc<BTreeMap<String, String>>);
+pub(in crate::service) struct SuffixedDirs(Arc<BTreeMap<String, String>>);
 
 impl SuffixedDirs {
     /// The directory of a topic.
-    pub(super) fn dir<'a>(&'a self, topic: &'a str) -> &'a str {
+    pub(in crate::service) fn dir<'a>(&'a self, topic: &'a str) -> &'a str {
         self.0.get(topic).map_or(topic, String::as_str)
     }
 }
 
 /// The topic that a directory would belong to.
-pub(super) fn topic_of(dir: &str) -> Option<&str> {
+pub(in crate::service) fn topic_of(dir: &str) -> Option<&str> {
     let topic = match dir.split_once('+') {
         Some((topic, number)) => number.parse::<u32>().ok().map(|_| topic)?,
         None => dir,
@@ -42,7 +42,7 @@ pub(super) fn topic_of(dir: &str) -> Option<&str> {
 
 impl TopicDirs {
     /// Records an entry of the root directory. `topic` is `None` unless it is a topic's directory.
-    pub(super) fn record(&mut self, name: &str, topic: Option<&str>) {
+    pub(in crate::service) fn record(&mut self, name: &str, topic: Option<&str>) {
         self.taken.insert(name.to_ascii_lowercase());
         match topic {
             Some(topic) if topic == name => drop(self.plain.insert(topic.to_owned())),
@@ -54,7 +54,7 @@ impl TopicDirs {
     }
 
     /// Chooses a directory for a topic, unless it has one.
-    pub(super) fn reserve(&mut self, topic: &str) {
+    pub(in crate::service) fn reserve(&mut self, topic: &str) {
         if self.plain.contains(topic) || self.suffixed.0.contains_key(topic) {
             return;
         }
@@ -72,7 +72,7 @@ impl TopicDirs {
     }
 
     /// Every topic name that has a directory.
-    pub(super) fn topics(&self) -> BTreeSet<String> {
+    pub(in crate::service) fn topics(&self) -> BTreeSet<String> {
         self.plain
             .iter()
             .chain(self.suffixed.0.keys())
@@ -80,7 +80,7 @@ impl TopicDirs {
             .collect()
     }
 
-    pub(super) fn suffixed(&self) -> &SuffixedDirs {
+    pub(in crate::service) fn suffixed(&self) -> &SuffixedDirs {
         &self.suffixed
     }
 }

@@ -7,7 +7,7 @@ use store_adapter::ids::{BrokerId, LeaderEpoch, LogId, ShardId};
 use store_adapter::volume::owned::CurrentOwner;
 use uuid::Uuid;
 
-use super::features::{BrokerConfigs, FinalizedFeatures};
+use super::settings::{BrokerConfigs, FinalizedFeatures};
 use super::topic_dirs::SuffixedDirs;
 use super::topic_name::normalize;
 use crate::slot_hash::fnv1a32;
@@ -47,7 +47,7 @@ pub struct TopicIndex {
     by_normalized_name: BTreeMap<String, BTreeSet<Arc<str>>>,
     corrupt: BTreeSet<String>,
     deleted: BTreeSet<Uuid>,
-    pub(super) dirs: SuffixedDirs,
+    pub(in crate::service) dirs: SuffixedDirs,
 }
 
 impl TopicIndex {
@@ -93,7 +93,7 @@ impl TopicIndex {
         self.deleted.contains(&id)
     }
 
-    pub(super) fn deleted(&self) -> impl Iterator<Item = Uuid> {
+    pub(in crate::service) fn deleted(&self) -> impl Iterator<Item = Uuid> {
         self.deleted.iter().copied()
     }
 
@@ -112,12 +112,12 @@ impl TopicIndex {
     }
 
     /// Returns this name if the topic exists, otherwise an existing name that collides with it.
-    pub(super) fn colliding_name(&self, name: &str) -> Option<&Arc<str>> {
+    pub(in crate::service) fn colliding_name(&self, name: &str) -> Option<&Arc<str>> {
         let names = self.by_normalized_name.get(&normalize(name))?;
         names.get(name).or_else(|| names.first())
     }
 
-    pub(super) fn insert(&mut self, topic: Arc<Topic>) {
+    pub(in crate::service) fn insert(&mut self, topic: Arc<Topic>) {
         let names = self
             .by_normalized_name
             .entry(normalize(&topic.name))
@@ -127,7 +127,7 @@ impl TopicIndex {
         self.by_name.insert(topic.name.clone(), topic);
     }
 
-    pub(super) fn remove(&mut self, topic: &Topic) {
+    pub(in crate::service) fn remove(&mut self, topic: &Topic) {
         self.by_id.remove(&topic.id);
         self.by_name.remove(&topic.name);
         let normalized = normalize(&topic.name);
@@ -139,7 +139,7 @@ impl TopicIndex {
         }
     }
 
-    pub(super) fn set_corrupt(&mut self, name: &str, is_corrupt: bool) {
+    pub(in crate::service) fn set_corrupt(&mut self, name: &str, is_corrupt: bool) {
         if is_corrupt {
             self.corrupt.insert(name.to_owned());
         } else {
@@ -147,11 +147,11 @@ impl TopicIndex {
         }
     }
 
-    pub(super) fn set_deleted(&mut self, id: Uuid) {
+    pub(in crate::service) fn set_deleted(&mut self, id: Uuid) {
         self.deleted.insert(id);
     }
 
-    pub(super) fn partitions(&self) -> usize {
+    pub(in crate::service) fn partitions(&self) -> usize {
         self.by_name.values().map(|topic| topic.shards.len()).sum()
     }
 }
@@ -191,11 +191,15 @@ pub struct Assignment {
     /// Shards.
     pub shards: Vec<Ownership>,
     leaders: BTreeMap<Arc<str>, BTreeMap<u32, Ownership>>,
-    pub(super) is_shared: bool,
+    pub(in crate::service) is_shared: bool,
 }
 
 impl Assignment {
-    pub(super) fn new(file: &AssignmentFile, topics: &TopicIndex, is_shared: bool) -> Self {
+    pub(in crate::service) fn new(
+        file: &AssignmentFile,
+        topics: &TopicIndex,
+        is_shared: bool,
+    ) -> Self {
         let mut leaders: BTreeMap<Arc<str>, BTreeMap<u32, Ownership>> = BTreeMap::new();
         for entry in &file.partitions {
             let owner = Ownership {
@@ -224,12 +228,12 @@ impl Assignment {
     }
 
     /// Orders assignments from older to newer.
-    pub(super) fn epoch_and_version(&self) -> (u64, u64) {
+    pub(in crate::service) fn epoch_and_version(&self) -> (u64, u64) {
         (self.controller_epoch, self.version)
     }
 
     /// Whether it lists this process as a live broker.
-    pub(super) fn admits(&self, process: CurrentOwner) -> bool {
+    pub(in crate::service) fn admits(&self, process: CurrentOwner) -> bool {
         self.brokers.iter().any(|entry| {
             entry.id == process.broker
                 && entry.instance() == Some(process.instance)
@@ -288,7 +292,7 @@ pub struct ClusterView {
 
 impl ClusterView {
     /// A placeholder until the first assignment is known. No handle ever exposes it.
-    pub(super) fn unassigned(own: BrokerId) -> Self {
+    pub(in crate::service) fn unassigned(own: BrokerId) -> Self {
         let assignment = Assignment {
             controller_epoch: 0,
             version: 0,

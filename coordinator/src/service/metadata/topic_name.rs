@@ -1,7 +1,7 @@
 //! Topic name validation, following Kafka's rules (`org.apache.kafka.common.internals.Topic`).
 
 /// Kafka's internal topics. Their state is in files of the volume, so they cannot be created.
-pub(super) const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+pub(in crate::service) const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 /// Maximum name length in bytes. With a partition suffix, the name still fits in a file name.
 const NAME_LEN_MAX: usize = 249;
@@ -45,7 +45,7 @@ pub fn validate(name: &str) -> Result<(), NameError> {
 }
 
 /// Normalizes a name for collision checks. Metric names replace `.` with `_`.
-pub(super) fn normalize(name: &str) -> String {
+pub(in crate::service) fn normalize(name: &str) -> String {
     name.replace('.', "_")
 }
 
