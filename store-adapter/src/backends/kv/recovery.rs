@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::db::{Db, OpenError};
 use super::keys::{self, BatchMeta};
-use super::rounds::{RoundsFile, corruption, reject_newer_format, rounds_path};
+use super::rounds::{CommitCounter, corruption, reject_newer_format, rounds_path};
 use super::state::{LogEntry, Table};
 use super::{KvConfig, kv_dir, sled_dir};
 use crate::backends::embedded::dirs::journal_dir;
@@ -56,7 +56,7 @@ pub(super) struct OpenedShard {
     pub(super) db: Arc<Db>,
     /// sled's data file, opened so that the writer can sync it.
     pub(super) file: Arc<dyn VolumeFile>,
-    pub(super) rounds: RoundsFile,
+    pub(super) rounds: CommitCounter,
     pub(super) recovered: Recovered,
 }
 
@@ -91,7 +91,7 @@ pub(super) async fn open(request: &OpenRequest<'_>) -> Result<OpenedShard, Store
     let io = |error: VolumeError| volume_error(&error);
     volume.create_dir_all(&sled_dir(shard)).await.map_err(io)?;
     let is_new = !exists(volume, &sled_dir(shard), "db").await.map_err(io)?;
-    let mut rounds = RoundsFile::open(volume, shard, is_new).await?;
+    let mut rounds = CommitCounter::open(volume, shard, is_new).await?;
     if is_new {
         // A missing database is valid only if no commit was ever acknowledged.
         rounds.check(shard, 0)?;

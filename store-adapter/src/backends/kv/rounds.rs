@@ -25,7 +25,7 @@ const FILE_LEN: usize = 3 * SECTOR;
 
 /// A shard's open `rounds` file.
 #[derive(Debug)]
-pub(super) struct RoundsFile {
+pub(super) struct CommitCounter {
     file: Arc<dyn VolumeFile>,
     /// The number of the last recorded group commit.
     acknowledged: u64,
@@ -56,7 +56,7 @@ pub(super) async fn reject_newer_format(
     }
 }
 
-impl RoundsFile {
+impl CommitCounter {
     /// Opens the file. It may be created only if `is_new`, meaning that no database exists yet.
     pub(super) async fn open(
         volume: &Arc<dyn Volume>,
@@ -262,26 +262,26 @@ mod tests {
             let volume: Arc<dyn Volume> = Arc::new(MemoryVolume::new());
             let shard = ShardId(0);
             volume.create_dir_all(&kv_dir(shard)).await.unwrap();
-            let missing = RoundsFile::open(&volume, shard, false).await;
+            let missing = CommitCounter::open(&volume, shard, false).await;
             assert!(matches!(missing, Err(StoreError::Corrupt { .. })));
-            let mut rounds = RoundsFile::open(&volume, shard, true).await.unwrap();
+            let mut rounds = CommitCounter::open(&volume, shard, true).await.unwrap();
             for commit in 1..=5 {
                 rounds.acknowledge(commit).await.unwrap();
                 assert_eq!(rounds.acknowledged, commit);
             }
-            let reopened = RoundsFile::open(&volume, shard, false).await.unwrap();
+            let reopened = CommitCounter::open(&volume, shard, false).await.unwrap();
             assert_eq!(reopened.acknowledged, 5);
             assert!(reopened.check(shard, 5).is_ok() && reopened.check(shard, 4).is_err());
             let file = volume.open_write(&rounds_path(shard)).await.unwrap();
             let wrong = [Bytes::from_static(b"?")];
             let torn = file.write_at(2 * SECTOR as u64 + 3, &wrong);
             torn.await.unwrap();
-            let reopened = RoundsFile::open(&volume, shard, false).await.unwrap();
+            let reopened = CommitCounter::open(&volume, shard, false).await.unwrap();
             assert_eq!(reopened.acknowledged, 4);
             let torn = file.write_at(SECTOR as u64 + 3, &wrong);
             torn.await.unwrap();
-            assert!(RoundsFile::open(&volume, shard, false).await.is_err());
-            assert!(RoundsFile::open(&volume, shard, true).await.is_err());
+            assert!(CommitCounter::open(&volume, shard, false).await.is_err());
+            assert!(CommitCounter::open(&volume, shard, true).await.is_err());
         });
     }
 
@@ -300,11 +300,11 @@ mod tests {
                 file.write_at(0, &[Bytes::from(torn)]).await.unwrap();
                 // If a database exists, the file was complete before, so a partial one is corrupt.
                 let is_complete = decode(&file.read_at(0, FILE_LEN).await.unwrap()).is_some();
-                let is_rejected = RoundsFile::open(&volume, shard, false).await.is_err();
+                let is_rejected = CommitCounter::open(&volume, shard, false).await.is_err();
                 assert_eq!(is_rejected, !is_complete, "{sectors:?}");
-                let mut rounds = RoundsFile::open(&volume, shard, true).await.unwrap();
+                let mut rounds = CommitCounter::open(&volume, shard, true).await.unwrap();
                 rounds.acknowledge(1).await.unwrap();
-                let reopened = RoundsFile::open(&volume, shard, false).await.unwrap();
+                let reopened = CommitCounter::open(&volume, shard, false).await.unwrap();
                 assert_eq!(reopened.acknowledged, 1);
             }
         });
@@ -347,7 +347,7 @@ mod tests {
             memory.power_cut(seed);
             let hook = Arc::clone(hook) as Arc<dyn StepHook>;
             let volume: Arc<dyn Volume> = Arc::new(memory.mount(hook, None));
-            let reopened = RoundsFile::open(&volume, ShardId(0), false).await.unwrap();
+            let reopened = CommitCounter::open(&volume, ShardId(0), false).await.unwrap();
             assert_eq!(reopened.acknowledged, 1, "{seed}");
         }
     }
@@ -357,10 +357,10 @@ mod tests {
         block_on(async {
             let (memory, hook, volume) = volume_with_sync_hook().await;
             let shard = ShardId(0);
-            let mut rounds = RoundsFile::open(&volume, shard, true).await.unwrap();
+            let mut rounds = CommitCounter::open(&volume, shard, true).await.unwrap();
             hook.0.store(true, Ordering::SeqCst);
             assert!(rounds.acknowledge(1).await.is_err());
-            let mut rounds = RoundsFile::open(&volume, shard, false).await.unwrap();
+            let mut rounds = CommitCounter::open(&volume, shard, false).await.unwrap();
             assert_eq!(rounds.acknowledged, 1);
             rounds.rewrite(1).await.unwrap();
             assert_survives_power_cuts(&memory, &hook).await;
@@ -373,8 +373,8 @@ mod tests {
             let (memory, hook, volume) = volume_with_sync_hook().await;
             let shard = ShardId(0);
             hook.0.store(true, Ordering::SeqCst);
-            assert!(RoundsFile::open(&volume, shard, true).await.is_err());
-            let mut rounds = RoundsFile::open(&volume, shard, true).await.unwrap();
+            assert!(CommitCounter::open(&volume, shard, true).await.is_err());
+            let mut rounds = CommitCounter::open(&volume, shard, true).await.unwrap();
             volume.sync_dir(&kv_dir(shard)).await.unwrap();
             rounds.rewrite(1).await.unwrap();
             assert_survives_power_cuts(&memory, &hook).await;
@@ -385,7 +385,7 @@ mod tests {
     async fn sample_file(volume: &Arc<dyn Volume>) -> Bytes {
         let shard = ShardId(0);
         volume.create_dir_all(&kv_dir(shard)).await.unwrap();
-        let mut rounds = RoundsFile::open(volume, shard, true).await.unwrap();
+        let mut rounds = CommitCounter::open(volume, shard, true).await.unwrap();
         for commit in 4..=5 {
             rounds.acknowledge(commit).await.unwrap();
         }
@@ -417,7 +417,7 @@ mod tests {
                 volume.remove(&path).await.unwrap();
                 let file = volume.create_new(&path).await.unwrap();
                 file.write_at(0, &[written.slice(..len)]).await.unwrap();
-                let truncated = RoundsFile::open(&volume, shard, false).await;
+                let truncated = CommitCounter::open(&volume, shard, false).await;
                 assert!(
                     matches!(truncated, Err(StoreError::Corrupt { .. })),
                     "{len} bytes"

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use super::KvConfig;
 use super::db::{Changes, Db};
 use super::recovery::OpenedShard;
-use super::rounds::RoundsFile;
+use super::rounds::CommitCounter;
 use super::shard::{Log, Registry, Shard, size};
 use super::space::SpaceEstimate;
 use super::state::{GroupCommit, LogEntry, Pending, Plan, Table};
@@ -42,7 +42,7 @@ pub(super) struct Writer {
     claim: Claim,
     db: Arc<Db>,
     file: Arc<dyn VolumeFile>,
-    rounds: RoundsFile,
+    rounds: CommitCounter,
     /// The number of the last group commit written.
     last_commit: u64,
     table: Table,

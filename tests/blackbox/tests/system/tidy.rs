@@ -261,46 +261,41 @@ fn things_appear_only_where_they_may() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The top-level modules of `gateway`. Each may import only from later ones.
-const GATEWAY_ORDER: [&str; 11] = [
-    "app",
-    "net",
-    "stack",
-    "layers",
-    "handlers",
-    "broker",
-    "security",
-    "partition",
-    "metrics",
-    "config",
-    "protocol",
+/// The folders in which each module may import only from later ones. The table in the header of the
+/// folder's `lib.rs` or `mod.rs` gives the order.
+const LAYERED: [&str; 4] = [
+    "gateway/src/lib.rs",
+    "admin-api/src/lib.rs",
+    "coordinator/src/service/mod.rs",
+    "coordinator/src/service/cluster/mod.rs",
 ];
 
-/// The imports of a file of `gateway/src` that break the order. An import through the crate root,
-/// such as a re-export or `crate::{..}`, counts too: it would hide its direction.
-fn upward_imports(path: &str, text: &str) -> Vec<String> {
-    let rank = |module: &str| GATEWAY_ORDER.iter().position(|name| *name == module);
+/// The imports of a file that break the `order` of a folder. `path` is relative to the folder,
+/// whose module path is `root`. An import through the folder's own module, such as a re-export or
+/// `crate::{..}`, counts too: it would hide its direction.
+fn upward_imports(root: &str, order: &[&str], path: &str, text: &str) -> Vec<String> {
+    let rank = |module: &str| order.iter().position(|name| *name == module);
     let module = path.trim_end_matches(".rs").trim_end_matches("/mod");
     let own = rank(module.split('/').next().unwrap());
-    let own = own.unwrap_or_else(|| panic!("{path} is not in GATEWAY_ORDER"));
+    let own = own.unwrap_or_else(|| panic!("{path} is not in the table of {root}"));
     let to_root = "super::".repeat(module.split('/').count());
-    let imports = ["crate::", &to_root].map(|root| text.split(root).skip(1));
+    let imports = [root, &to_root].map(|root| text.split(root).skip(1));
     let names = imports.into_iter().flatten().map(|rest| {
         let end = rest.find(|c: char| !c.is_alphanumeric() && c != '_');
         &rest[..end.unwrap_or(rest.len())]
     });
-    // Exported macros have no other path.
-    let names = names.filter(|name| *name != "api_list");
+    // Exported macros have no other path, and one more `super` leaves the folder.
+    let names = names.filter(|name| !["api_list", "super"].contains(name));
     let upward = names.filter(|name| rank(name).is_none_or(|other| other < own));
-    upward
-        .map(|name| format!("{path}: crate::{name}"))
-        .collect()
+    upward.map(|name| format!("{path}: {root}{name}")).collect()
 }
 
 #[test]
 fn upward_imports_are_found() {
+    let order = ["net", "handlers", "broker", "config"];
+    let upward = |path, text| upward_imports("crate::", &order, path, text);
     let allowed = "use crate::config::X; use crate::broker::Y; use super::Z;";
-    assert_eq!(upward_imports("broker/a.rs", allowed), [""; 0]);
+    assert_eq!(upward("broker/a.rs", allowed), [""; 0]);
     for (path, text) in [
         ("broker/a.rs", "crate::handlers::call()"),
         ("broker/a.rs", "use crate::api::X;"),
@@ -308,19 +303,26 @@ fn upward_imports_are_found() {
         ("broker/a.rs", "use super::super::net::X;"),
         ("broker/mod.rs", "use super::net::X;"),
     ] {
-        assert_eq!(upward_imports(path, text).len(), 1, "{text}");
+        assert_eq!(upward(path, text).len(), 1, "{text}");
     }
 }
 
 #[test]
-fn imports_of_the_gateway_go_one_way() {
-    let mut wrong = Vec::new();
-    for source in product() {
-        if let Some(path) = source.path.strip_prefix("gateway/src/")
-            && path != "lib.rs"
-            && !path.starts_with("bin/")
-        {
-            wrong.extend(upward_imports(path, &source.text));
+fn imports_go_one_way() {
+    let (sources, mut wrong) = (product(), Vec::new());
+    for index in LAYERED {
+        let header = fs::read_to_string(repository().join(index)).unwrap();
+        let rows = header.lines().filter_map(|it| it.strip_prefix("//! | `"));
+        let order: Vec<_> = rows.filter_map(|row| row.split('`').next()).collect();
+        let folder = &index[..=index.rfind('/').unwrap()];
+        let inner = folder.split_once("src/").unwrap().1;
+        let root = format!("crate::{}", inner.replace('/', "::"));
+        for source in sources.iter().filter(|source| source.path != index) {
+            if let Some(path) = source.path.strip_prefix(folder)
+                && !path.starts_with("bin/")
+            {
+                wrong.extend(upward_imports(&root, &order, path, &source.text));
+            }
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
