@@ -7,4 +7,5 @@ mod offset_ranges;
 mod prefetch;
 pub(super) mod reader;
 pub(super) mod segment_list;
+mod time_lookup;
 pub(super) mod zero_copy;

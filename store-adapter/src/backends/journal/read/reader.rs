@@ -1,5 +1,4 @@
-//! Serves reads and timestamp lookups: finds extents in the index; [`Extractor`] validates their
-//! frames.
+//! Serves reads: finds extents in the index; [`Extractor`] validates their frames.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,6 +11,7 @@ use super::errors::read_error;
 use super::extract_batches::{Extractor, ReadState};
 use super::offset_ranges::pieces;
 use super::prefetch::{prefetch_next, read_ahead};
+use super::time_lookup::find;
 use super::zero_copy::OpenFile;
 use crate::backends::embedded::dirs::journal_dir;
 use crate::backends::embedded::queue::{Reply, respond};
@@ -345,14 +345,14 @@ fn plan_read(
     }
 }
 
-async fn opened(files: &Files, file: FileId) -> Result<Arc<OpenFile>, StoreError> {
+pub(super) async fn opened(files: &Files, file: FileId) -> Result<Arc<OpenFile>, StoreError> {
     match files.opened(file).await {
         Ok(opened) => Ok(opened),
         Err(error) => Err(read_error(files, file, &error).await),
     }
 }
 
-async fn read_at(
+pub(super) async fn read_at(
     files: &Files,
     (file, opened): (FileId, &OpenFile),
     position: u64,
@@ -367,108 +367,6 @@ async fn read_at(
         Ok(bytes) => Ok(bytes),
         Err(error) => Err(read_error(files, file, &error).await),
     }
-}
-
-async fn find(
-    files: &Files,
-    log: &Log,
-    from: i64,
-    time: i64,
-) -> Result<Option<StoredBatch>, StoreError> {
-    log.check()?;
-    let bounds = *log.bounds.borrow();
-    let mut next = bounds.start.max(from);
-    let mut retries = 0;
-    while next < bounds.end {
-        let Some(place) = log.index.read().locate_time(next, time) else {
-            return Ok(None);
-        };
-        let can_retry = retries < RETRIES_MAX;
-        let search = find_in(files, log, &place, (next..bounds.end, time), can_retry).await;
-        match search {
-            Ok(Search::Found(found)) => return Ok(found),
-            Ok(Search::From(offset)) => next = offset,
-            Ok(Search::Moved) => retries += 1,
-            Err(_) if can_retry && is_deleted(files, Some(&place)) => {
-                retries += 1;
-                next = next.max(log.bounds.borrow().start);
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(None)
-}
-
-/// The result of a timestamp search in one [`Location`].
-enum Search {
-    /// The search is finished, with or without a match.
-    Found(Option<StoredBatch>),
-    /// No match so far; continue from this offset.
-    From(i64),
-    /// A concurrent rewrite moved the data; retry.
-    Moved,
-}
-
-/// Searches one place for the timestamp. `can_retry` means that retries remain.
-async fn find_in(
-    files: &Files,
-    log: &Log,
-    place: &Location,
-    (wanted, time): (std::ops::Range<i64>, i64),
-    can_retry: bool,
-) -> Result<Search, StoreError> {
-    let (file, version, extent) = match place {
-        Location::Active(file, extents) => (*file, 0, extents.first().copied()),
-        Location::Sealed(segment) => {
-            let (version, index) = index_of(files, segment.file).await?;
-            let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
-            let mut later = from_offset(extents, wanted.start).iter();
-            let found = later.find(|extent| extent.max_timestamp >= time).copied();
-            if found.is_none() {
-                return Ok(Search::From(segment.last.saturating_add(1)));
-            }
-            (segment.file, version, found)
-        }
-    };
-    let Some(extent) = extent else {
-        return Ok(Search::Found(None));
-    };
-    let len = usize::try_from(extent.span).unwrap_or(usize::MAX);
-    let opened = opened(files, file).await?;
-    let bytes = read_at(files, (file, &opened), extent.position, len).await?;
-    let mut state = ReadState {
-        batches: Vec::new(),
-        bytes: 0,
-        max_bytes: usize::MAX,
-        next: wanted.start.max(extent.base),
-        upto: wanted.end.min(extent.last.saturating_add(1)),
-        prefetched: 0,
-        strict: false,
-        retries: 0,
-        zero_copy: None,
-        marks: Vec::new(),
-    };
-    let walk = Extractor::new(log.id, file.seed(), extent.position, &bytes);
-    walk.extract(&mut state);
-    if state.next < state.upto {
-        if files.version(file) != (version, false) && can_retry {
-            return Ok(Search::Moved);
-        }
-        let start = log.bounds.borrow().start;
-        if state.next < start {
-            return Ok(Search::From(start));
-        }
-        return Err(corrupt(files, file, extent.position, state.next));
-    }
-    let mut read = state.batches.into_iter().filter_map(FetchedBatch::read);
-    let found = read.find(|batch| {
-        let header = crate::record::batch::BatchHeader::read(&batch.bytes);
-        header.is_ok_and(|header| header.reaches(time))
-    });
-    Ok(match found {
-        None => Search::From(state.next),
-        found => Search::Found(found),
-    })
 }
 
 /// The base offset of the first intact batch that starts after `offset`, in closed files only.
@@ -504,7 +402,7 @@ pub(crate) fn missing(log: &Log, offset: i64) -> StoreError {
     }
 }
 
-fn corrupt(files: &Files, file: FileId, position: u64, offset: i64) -> StoreError {
+pub(super) fn corrupt(files: &Files, file: FileId, position: u64, offset: i64) -> StoreError {
     // Every read of this batch fails here, so log only once per file.
     if files.mark_corrupt(file) {
         tracing::error!(path = %path(file), position, offset, "a stored batch is corrupt");

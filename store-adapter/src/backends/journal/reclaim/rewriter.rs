@@ -179,7 +179,7 @@ impl Rewriter {
         failed: RewriteError,
         skipped: &mut SkippedFiles,
     ) -> bool {
-        let path = crate::backends::journal::files::path(id);
+        let path = path(id);
         match failed {
             RewriteError::Closed | RewriteError::TooLittleGain | RewriteError::Cancelled => false,
             RewriteError::Corrupt(id) => {

@@ -24,7 +24,7 @@ use crate::backends::journal::format::extents::{LogIndex, Segment};
 use crate::backends::journal::format::file_header::{
     FILE_HEADER_LEN, FileHeader, FileHeaderError, FileId,
 };
-use crate::backends::journal::format::newest_file;
+use crate::backends::journal::format::{newest_file, seals};
 use crate::backends::journal::write::group_commit::checkpoint;
 use crate::fault::{Fault, planted};
 use crate::ids::{BrokerId, LogId, OwnerEpoch, ShardId};
@@ -214,9 +214,8 @@ async fn recover(
     let seals = read_seals(&claim, request.shard).await?;
     let sources = open_sources(volume, &ids, &seals, request.committed_lens).await?;
     let base = base_file::find(&sources, load_hint(request)).await?;
-    let newest_file =
-        newest_file::reject_missing(&claim, request.shard, &sources, base.file).await?;
-    base_file::reject_rewritten(&sources, &base, newest_file)?;
+    let newest = newest_file::reject_missing(&claim, request.shard, &sources, base.file).await?;
+    base_file::reject_rewritten(&sources, &base, newest)?;
     let mut replay = Replay::new();
     let mut scans = Vec::new();
     let mut indexes = BTreeMap::new();
@@ -246,8 +245,7 @@ async fn recover(
     make_durable(volume, request.shard, &scans).await?;
     let mut table = replay.finish();
     let refs = index_logs(request.shard, &mut table, &scans, &mut indexes);
-    let sealed =
-        crate::backends::journal::format::seals::compute(&seals, own, (&sources, &scans), &table);
+    let sealed = seals::compute(&seals, own, (&sources, &scans), &table);
     if sealed != seals {
         write_seals(&claim, request.shard, &sealed).await?;
     }
@@ -255,11 +253,8 @@ async fn recover(
     claim.check().await.map_err(|error| owned_error(&error))?;
     let info = report(request, &table, &scans);
     let lacks_footer = |scan: &&FileScan| scan.id.epoch == own.epoch && !scan.closed.footer;
-    let footerless = scans
-        .iter()
-        .filter(lacks_footer)
-        .map(|scan| scan.id)
-        .collect();
+    let footerless = scans.iter().filter(lacks_footer);
+    let footerless = footerless.map(|scan| scan.id).collect();
     for scan in scans {
         if !scan.corrupt && !refs.contains_key(&scan.id) {
             request.files.unregister(scan.id);

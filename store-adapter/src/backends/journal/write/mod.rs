@@ -3,5 +3,6 @@
 mod disk_space;
 pub(super) mod group_commit;
 pub(super) mod housekeeping;
+mod publish;
 mod roll;
 pub(super) mod writer;

@@ -9,32 +9,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
-use tokio::sync::{mpsc, watch};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
 
 use super::group_commit::{Encoded, Pending, Plan};
 use super::housekeeping::Job;
+use super::publish::new_log;
 use crate::backends::embedded::errors::{owned_error, volume_error};
 use crate::backends::embedded::flush::FlushPolicy;
-use crate::backends::embedded::queue::{Command, Queued, respond};
+use crate::backends::embedded::queue::{Command, Queued};
 use crate::backends::journal::JournalConfig;
-use crate::backends::journal::catalog::{Entry, Table, to_catalogue};
+use crate::backends::journal::catalog::Table;
 use crate::backends::journal::files::{Files, path};
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::reclaim::rewriter::Rewriter;
 use crate::backends::journal::reclaim::select_files::ReclaimState;
-use crate::backends::journal::recovery::local_index::Changes;
 use crate::backends::journal::recovery::open_shard::{ActiveFile, RecoveredShard};
 use crate::backends::journal::shard::{Log, Registry, Shard};
 use crate::fault::{Fault, planted};
 use crate::ids::LogId;
 use crate::runtime::Env;
-use crate::store::{LogState, StoreError};
+use crate::store::StoreError;
 use crate::volume::VolumeError;
 use crate::volume::owned::{Claim, OwnedError};
 
-/// Maximum bytes written before a checkpoint of the local index is due.
-const CHECKPOINT_BYTES: u64 = 16 << 20;
 /// Attempts at an ownership check that fails with an I/O error, and the pause between them.
 const CHECK_TRIES: u32 = 5;
 const CHECK_PAUSE: Duration = Duration::from_millis(50);
@@ -74,9 +72,9 @@ pub(crate) struct Writer {
     /// Files whose data length is recorded only in the next file's header.
     pub(super) footerless: BTreeSet<FileId>,
     /// Logs that changed since the last checkpoint of the local index.
-    dirty: BTreeSet<LogId>,
+    pub(super) dirty: BTreeSet<LogId>,
     /// Bytes written since that checkpoint.
-    dirty_bytes: u64,
+    pub(super) dirty_bytes: u64,
 }
 
 /// Why a group commit failed.
@@ -323,137 +321,6 @@ impl Writer {
         }
     }
 
-    async fn publish(&mut self, plan: Plan, encoded: Option<Encoded>) {
-        let mut dead = Vec::new();
-        let mut freed = false;
-        let changes = plan.staged.into_changes();
-        for (id, change) in &changes {
-            let replaced = match (self.table.get(id), change) {
-                (Some(before), Some(after)) => before.create_lsn != after.create_lsn,
-                (before, _) => before.is_some(),
-            };
-            if replaced {
-                dead.extend(self.remove_log(*id));
-                freed = true;
-            }
-            if let Some(entry) = change
-                && !self.logs.contains_key(id)
-            {
-                let log = new_log(*id, entry, &self.shard);
-                self.logs.insert(*id, Arc::clone(&log));
-                self.deps.registry.insert([log]);
-            }
-        }
-        if let Some(encoded) = encoded {
-            self.index_commit(&encoded, &changes);
-            self.current.position += encoded.len;
-            let written = self.current.written();
-            self.reclaim.written.store(written, Ordering::Relaxed);
-            self.current.anchor = encoded.anchor;
-            self.dirty_bytes += encoded.len;
-        }
-        self.dirty.extend(changes.keys());
-        for (id, change) in changes {
-            let Some(entry) = change else { continue };
-            if let Some(log) = self.logs.get(&id) {
-                let before = *log.bounds.borrow();
-                log.bounds.send_if_modified(|bounds| {
-                    std::mem::replace(bounds, entry.bounds) != entry.bounds
-                });
-                if before.start != entry.bounds.start {
-                    freed = true;
-                    let files = log.index.write().drop_below(entry.bounds.start);
-                    dead.extend(unreferenced(&mut self.refs, files));
-                }
-            }
-            self.table.insert(id, entry);
-        }
-        // In reverse order, so that a caller who awaits several commits in order wakes only once.
-        for pending in plan.pending.into_iter().rev() {
-            match pending {
-                Pending::Done(reply) => respond(reply, Ok(())),
-                Pending::Acquired(log, reply) => respond(reply, self.state(log)),
-            }
-        }
-        if freed {
-            self.reclaim.wake.notify_one();
-        }
-        self.remove_files(dead).await;
-        if self.dirty_bytes >= CHECKPOINT_BYTES.min(self.deps.config.segment_bytes / 4) {
-            self.checkpoint();
-        }
-    }
-
-    /// Requests an index checkpoint of the changed logs, unless the housekeeping queue is full.
-    fn checkpoint(&mut self) {
-        let Ok(permit) = self.deps.housekeeping.try_reserve() else {
-            return;
-        };
-        let all = self.deps.needs_full.load(Ordering::SeqCst);
-        if all {
-            self.dirty.extend(self.table.keys());
-        }
-        let dirty = std::mem::take(&mut self.dirty);
-        self.dirty_bytes = 0;
-        let logs = dirty.into_iter().map(|id| {
-            let change = self.table.get(&id).zip(self.logs.get(&id));
-            let change = change.map(|(entry, log)| {
-                let extents = log.index.read().active.clone();
-                (to_catalogue(id, entry), extents)
-            });
-            (id, change)
-        });
-        permit.send(Job::Checkpoint(Changes {
-            file: self.current.id,
-            anchor: self.current.anchor,
-            logs: logs.collect(),
-            all,
-        }));
-    }
-
-    fn state(&self, log: LogId) -> Result<LogState, StoreError> {
-        let entry = self.table.get(&log).ok_or(StoreError::NotFound)?;
-        Ok(LogState {
-            bounds: entry.bounds,
-            last_epoch: entry.last_epoch,
-        })
-    }
-
-    /// Removes a deleted log. Returns the files that are no longer referenced.
-    fn remove_log(&mut self, id: LogId) -> Vec<FileId> {
-        self.table.remove(&id);
-        let Some(log) = self.logs.remove(&id) else {
-            return Vec::new();
-        };
-        self.deps.registry.remove(id, self.shard.id);
-        let sealed = log.index.read().sealed.iter().map(|s| s.file).collect();
-        unreferenced(&mut self.refs, sealed)
-    }
-
-    fn index_commit(&self, commit: &Encoded, changes: &BTreeMap<LogId, Option<Entry>>) {
-        let current = &self.current;
-        for run in commit.appends.chunk_by(|a, b| a.0.log == b.0.log) {
-            let Some((first, _)) = run.first() else {
-                continue;
-            };
-            let (Some(log), Some(Some(entry))) =
-                (self.logs.get(&first.log), changes.get(&first.log))
-            else {
-                continue;
-            };
-            let mut index = log.index.write();
-            for (frame, position) in run {
-                if current.first_lsn.saturating_add(*position) > entry.create_lsn {
-                    index.add(current.id, frame, *position);
-                }
-            }
-        }
-        let now = self.deps.env.clock.monotonic();
-        self.deps
-            .files
-            .mark_written(current.id, &commit.appends, now);
-    }
-
     pub(crate) async fn remove_files(&mut self, files: Vec<FileId>) {
         let unsynced = self.deps.config.flush == FlushPolicy::Os;
         for file in files {
@@ -473,30 +340,4 @@ impl Writer {
             tracing::debug!("cleanup task has stopped; the shard's next owner will clean up");
         }
     }
-}
-
-fn new_log(id: LogId, entry: &Entry, shard: &Arc<Shard>) -> Arc<Log> {
-    Arc::new(Log {
-        id,
-        name: Arc::clone(&entry.name),
-        shard: Arc::clone(shard),
-        bounds: watch::Sender::new(entry.bounds),
-        index: RwLock::default(),
-        corruption: entry.corruption.clone(),
-    })
-}
-
-/// Decrements the reference count of each of `files`. Returns those that reach zero.
-fn unreferenced(refs: &mut BTreeMap<FileId, usize>, files: Vec<FileId>) -> Vec<FileId> {
-    let mut dead = Vec::new();
-    for file in files {
-        if let Some(count) = refs.get_mut(&file) {
-            *count = count.saturating_sub(1);
-            if *count == 0 {
-                refs.remove(&file);
-                dead.push(file);
-            }
-        }
-    }
-    dead
 }

@@ -1,0 +1,181 @@
+//! Publishes a finished group commit to readers and the local index, and acknowledges its commands.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::RwLock;
+use tokio::sync::watch;
+
+use super::group_commit::{Encoded, Pending, Plan};
+use super::housekeeping::Job;
+use super::writer::Writer;
+use crate::backends::embedded::queue::respond;
+use crate::backends::journal::catalog::{Entry, to_catalogue};
+use crate::backends::journal::format::file_header::FileId;
+use crate::backends::journal::recovery::local_index::Changes;
+use crate::backends::journal::shard::{Log, Shard};
+use crate::ids::LogId;
+use crate::store::{LogState, StoreError};
+
+/// Maximum bytes written before a checkpoint of the local index is due.
+const CHECKPOINT_BYTES: u64 = 16 << 20;
+
+impl Writer {
+    pub(super) async fn publish(&mut self, plan: Plan, encoded: Option<Encoded>) {
+        let mut dead = Vec::new();
+        let mut freed = false;
+        let changes = plan.staged.into_changes();
+        for (id, change) in &changes {
+            let replaced = match (self.table.get(id), change) {
+                (Some(before), Some(after)) => before.create_lsn != after.create_lsn,
+                (before, _) => before.is_some(),
+            };
+            if replaced {
+                dead.extend(self.remove_log(*id));
+                freed = true;
+            }
+            if let Some(entry) = change
+                && !self.logs.contains_key(id)
+            {
+                let log = new_log(*id, entry, &self.shard);
+                self.logs.insert(*id, Arc::clone(&log));
+                self.deps.registry.insert([log]);
+            }
+        }
+        if let Some(encoded) = encoded {
+            self.index_commit(&encoded, &changes);
+            self.current.position += encoded.len;
+            let written = self.current.written();
+            self.reclaim.written.store(written, Ordering::Relaxed);
+            self.current.anchor = encoded.anchor;
+            self.dirty_bytes += encoded.len;
+        }
+        self.dirty.extend(changes.keys());
+        for (id, change) in changes {
+            let Some(entry) = change else { continue };
+            if let Some(log) = self.logs.get(&id) {
+                let before = *log.bounds.borrow();
+                log.bounds.send_if_modified(|bounds| {
+                    std::mem::replace(bounds, entry.bounds) != entry.bounds
+                });
+                if before.start != entry.bounds.start {
+                    freed = true;
+                    let files = log.index.write().drop_below(entry.bounds.start);
+                    dead.extend(unreferenced(&mut self.refs, files));
+                }
+            }
+            self.table.insert(id, entry);
+        }
+        // In reverse order, so that a caller who awaits several commits in order wakes only once.
+        for pending in plan.pending.into_iter().rev() {
+            match pending {
+                Pending::Done(reply) => respond(reply, Ok(())),
+                Pending::Acquired(log, reply) => respond(reply, self.state(log)),
+            }
+        }
+        if freed {
+            self.reclaim.wake.notify_one();
+        }
+        self.remove_files(dead).await;
+        if self.dirty_bytes >= CHECKPOINT_BYTES.min(self.deps.config.segment_bytes / 4) {
+            self.checkpoint();
+        }
+    }
+
+    /// Requests an index checkpoint of the changed logs, unless the housekeeping queue is full.
+    fn checkpoint(&mut self) {
+        let Ok(permit) = self.deps.housekeeping.try_reserve() else {
+            return;
+        };
+        let all = self.deps.needs_full.load(Ordering::SeqCst);
+        if all {
+            self.dirty.extend(self.table.keys());
+        }
+        let dirty = std::mem::take(&mut self.dirty);
+        self.dirty_bytes = 0;
+        let logs = dirty.into_iter().map(|id| {
+            let change = self.table.get(&id).zip(self.logs.get(&id));
+            let change = change.map(|(entry, log)| {
+                let extents = log.index.read().active.clone();
+                (to_catalogue(id, entry), extents)
+            });
+            (id, change)
+        });
+        permit.send(Job::Checkpoint(Changes {
+            file: self.current.id,
+            anchor: self.current.anchor,
+            logs: logs.collect(),
+            all,
+        }));
+    }
+
+    fn state(&self, log: LogId) -> Result<LogState, StoreError> {
+        let entry = self.table.get(&log).ok_or(StoreError::NotFound)?;
+        Ok(LogState {
+            bounds: entry.bounds,
+            last_epoch: entry.last_epoch,
+        })
+    }
+
+    /// Removes a deleted log. Returns the files that are no longer referenced.
+    fn remove_log(&mut self, id: LogId) -> Vec<FileId> {
+        self.table.remove(&id);
+        let Some(log) = self.logs.remove(&id) else {
+            return Vec::new();
+        };
+        self.deps.registry.remove(id, self.shard.id);
+        let sealed = log.index.read().sealed.iter().map(|s| s.file).collect();
+        unreferenced(&mut self.refs, sealed)
+    }
+
+    fn index_commit(&self, commit: &Encoded, changes: &BTreeMap<LogId, Option<Entry>>) {
+        let current = &self.current;
+        for run in commit.appends.chunk_by(|a, b| a.0.log == b.0.log) {
+            let Some((first, _)) = run.first() else {
+                continue;
+            };
+            let (Some(log), Some(Some(entry))) =
+                (self.logs.get(&first.log), changes.get(&first.log))
+            else {
+                continue;
+            };
+            let mut index = log.index.write();
+            for (frame, position) in run {
+                if current.first_lsn.saturating_add(*position) > entry.create_lsn {
+                    index.add(current.id, frame, *position);
+                }
+            }
+        }
+        let now = self.deps.env.clock.monotonic();
+        self.deps
+            .files
+            .mark_written(current.id, &commit.appends, now);
+    }
+}
+
+pub(super) fn new_log(id: LogId, entry: &Entry, shard: &Arc<Shard>) -> Arc<Log> {
+    Arc::new(Log {
+        id,
+        name: Arc::clone(&entry.name),
+        shard: Arc::clone(shard),
+        bounds: watch::Sender::new(entry.bounds),
+        index: RwLock::default(),
+        corruption: entry.corruption.clone(),
+    })
+}
+
+/// Decrements the reference count of each of `files`. Returns those that reach zero.
+fn unreferenced(refs: &mut BTreeMap<FileId, usize>, files: Vec<FileId>) -> Vec<FileId> {
+    let mut dead = Vec::new();
+    for file in files {
+        if let Some(count) = refs.get_mut(&file) {
+            *count = count.saturating_sub(1);
+            if *count == 0 {
+                refs.remove(&file);
+                dead.push(file);
+            }
+        }
+    }
+    dead
+}
