@@ -129,7 +129,7 @@ pub(crate) fn handle(
                     reservation.fit(result.bytes + overhead);
                 }
                 None if overhead > 0 => {
-                    reservation = Some(broker.response_budget().reserve(overhead).await)
+                    reservation = Some(broker.response_budget().reserve(overhead).await);
                 }
                 None => {}
             }

@@ -44,7 +44,7 @@ impl Compactions {
 
     #[doc(hidden)] // Released name.
     pub fn looked(&self, took: Duration, uncleanable: i64) {
-        self.record_pass(took, uncleanable)
+        self.record_pass(took, uncleanable);
     }
 
     pub(super) fn register(&self, r: &mut Registry) {

@@ -221,7 +221,7 @@ impl FrameReader {
 
     #[doc(hidden)] // Released name.
     pub fn stand(&mut self) {
-        self.pause()
+        self.pause();
     }
 
     /// Whether the buffer has a budget reservation.
@@ -238,7 +238,7 @@ impl FrameReader {
 
     #[doc(hidden)] // Released name.
     pub fn go_on(&mut self) {
-        self.resume()
+        self.resume();
     }
 
     /// Reads the rest of the frame that [`FrameReader::wait_for_frame`] detected.

@@ -171,7 +171,7 @@ impl Partition {
 
     #[doc(hidden)] // Released name.
     pub fn refuse_first(&self, header: &BatchHeader) {
-        self.record_rejection(header)
+        self.record_rejection(header);
     }
 
     /// Like [`Partition::record_rejection`], for a retriable error that rejects the whole request.

@@ -147,7 +147,7 @@ impl GateVolume {
 
     #[doc(hidden)] // Released name.
     pub fn go_on(&self) {
-        self.cancel_fault()
+        self.cancel_fault();
     }
 
     /// Whether no fault is pending: it was triggered, or none was scheduled.

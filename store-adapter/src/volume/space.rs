@@ -140,7 +140,7 @@ impl SpaceWatch {
 
     #[doc(hidden)] // Released name.
     pub async fn hold_room(&self, path: VolumePath) {
-        self.keep_reserve_file(path).await
+        self.keep_reserve_file(path).await;
     }
 
     async fn init_reserve_file(&self, path: VolumePath) {
@@ -187,7 +187,7 @@ impl SpaceWatch {
 
     #[doc(hidden)] // Released name.
     pub async fn make_way(&self) {
-        self.release_reserve_file().await
+        self.release_reserve_file().await;
     }
 
     async fn remove_reserve_file_if_low(&self) {
@@ -271,7 +271,7 @@ impl SpaceWatch {
 
     #[doc(hidden)] // Released name.
     pub fn refused(&self, path: &str) {
-        self.mark_full(path)
+        self.mark_full(path);
     }
 
     /// Polls the free space until the volume is no longer full.

@@ -229,7 +229,7 @@ async fn index_substitutes_for_corrupt_checkpoints() {
         let read = io(async move { OfflineShard::read(Arc::new(volume), SHARD).await });
         match read.await {
             Err(StoreError::Corrupt { path: reported, .. }) => {
-                assert_eq!(reported, path, "byte {at}")
+                assert_eq!(reported, path, "byte {at}");
             }
             other => panic!("byte {at}: {other:?}"),
         }

@@ -100,11 +100,6 @@ impl ProducerStates {
         self.redirected = std::mem::take(&mut before.redirected);
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn remember_refusals(&mut self, before: &mut Self) {
-        self.inherit_rejections(before)
-    }
-
     /// The durable state. Queued batches are not in it.
     pub fn image(&self) -> Image {
         Image {
@@ -260,17 +255,6 @@ impl ProducerStates {
         }
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn judge_marker(
-        &self,
-        id: ProducerId,
-        epoch: ProducerEpoch,
-        marker: &MarkerInfo,
-        now_ms: i64,
-    ) -> MarkerVerdict {
-        self.validate_marker(id, epoch, marker, now_ms)
-    }
-
     /// Appends an accepted batch or a marker to the tail. Its offsets must be assigned and above
     /// all earlier ones. Batches without a producer ID are queued too, because a snapshot
     /// identifies the log's last batch regardless of its producer.
@@ -329,11 +313,6 @@ impl ProducerStates {
             self.redirected.record(batch, REDIRECTED_MS);
             self.redirected.renew(batch);
         }
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn refuse(&mut self, batch: &BatchMeta) {
-        self.record_rejection(batch)
     }
 
     /// Notes a data batch that was rejected because this broker did not lead the partition, or

@@ -13,13 +13,14 @@ use store_adapter::volume::Volume;
 use store_adapter::volume::owned::{Area, OwnedFiles};
 use uuid::Uuid;
 
+use super::audit;
 use super::error::StartError;
 use super::files::Files;
 use super::files::partitions::PartitionFile;
 use super::files::topics::TopicFiles;
 use super::handle::ClusterNode;
 use super::inspect::SharedFiles;
-use super::{audit, topic_limits};
+use super::topic_limits;
 use crate::machine::producer::Image;
 use crate::machine::producer::id_block::{BROKER_ID_MAX, LOCAL_MAX};
 use crate::machine::txn::TxnState;

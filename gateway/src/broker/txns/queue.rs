@@ -165,7 +165,7 @@ impl QueuePasses {
             match self.homes.group(group) {
                 Destination::Here => drop(share.groups.insert(group.as_str().into())),
                 Destination::Broker(_) | Destination::Deleted | Destination::Unknown => {
-                    share.has_remainder = true
+                    share.has_remainder = true;
                 }
             }
         }

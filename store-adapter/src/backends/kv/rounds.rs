@@ -347,7 +347,9 @@ mod tests {
             memory.power_cut(seed);
             let hook = Arc::clone(hook) as Arc<dyn StepHook>;
             let volume: Arc<dyn Volume> = Arc::new(memory.mount(hook, None));
-            let reopened = CommitCounter::open(&volume, ShardId(0), false).await.unwrap();
+            let reopened = CommitCounter::open(&volume, ShardId(0), false)
+                .await
+                .unwrap();
             assert_eq!(reopened.acknowledged, 1, "{seed}");
         }
     }

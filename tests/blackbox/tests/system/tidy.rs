@@ -91,7 +91,8 @@ fn without_tests_and_comments(text: &str) -> String {
                 }
             };
             code.resize(code.len() + head, "");
-            let inline = item.starts_with("mod ") || item.starts_with("pub(crate) mod ");
+            let inline = ["mod ", "pub(crate) mod ", "pub(super) mod "];
+            let inline = inline.iter().any(|start| item.starts_with(start));
             if !inline {
                 code.pop();
                 code.push(item);

@@ -223,7 +223,7 @@ impl Director {
                 };
                 match step {
                     Move::FailAssignmentReads(_, unreadable) => {
-                        up.disk.set_assignment_unreadable(unreadable)
+                        up.disk.set_assignment_unreadable(unreadable);
                     }
                     Move::Drain(_) => self.drain(up).await,
                     _ => {

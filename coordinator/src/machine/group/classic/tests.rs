@@ -411,7 +411,7 @@ fn join_over_the_group_memory_limit_is_rejected() {
     drop(fixture.join_v2(with_metadata("", 40_000)));
     let full = |fixture: &mut Fixture, join: Join| match fixture.join(join).0 {
         Outcome::Now(Err(rejection)) => {
-            assert_eq!(rejection.error, GroupError::GroupMaxSizeReached)
+            assert_eq!(rejection.error, GroupError::GroupMaxSizeReached);
         }
         other => panic!("{other:?}"),
     };

@@ -182,10 +182,10 @@ impl Model {
         group.on_deadline(ctx);
         match step {
             Step::Heartbeat(n, delivered) if n < CLIENTS - 1 => {
-                self.clients[n].heartbeat(n, delivered, group, ctx)
+                self.clients[n].heartbeat(n, delivered, group, ctx);
             }
             Step::Heartbeat(n, delivered) => {
-                self.clients[n].classic_heartbeat(delivered, group, ctx)
+                self.clients[n].classic_heartbeat(delivered, group, ctx);
             }
             Step::Subscribe(n, skips) => {
                 (self.clients[n].skips, self.clients[n].needs_full_request) = (skips, true);

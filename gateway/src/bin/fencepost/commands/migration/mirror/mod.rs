@@ -250,7 +250,7 @@ impl Run<'_> {
             match self.follow_one_interval().await {
                 Ok(true) => return Ok(()),
                 Ok(false) if std::mem::take(&mut is_failing) => {
-                    print_diagnostic(&"the copy has resumed")
+                    print_diagnostic(&"the copy has resumed");
                 }
                 Ok(false) => {}
                 Err(failure) if is_transient(&failure) => {
