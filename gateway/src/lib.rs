@@ -23,12 +23,20 @@
 //! | `security` | sessions, and what their principals may do |
 //! | `partition` | one partition: append, read, retention, compaction |
 //! | `metrics` | what the process counts |
+//! | `client` | a Kafka client; internal, with no stability promise |
 //! | `config` | broker and topic configuration |
 //! | `protocol` | requests, responses and their encoding |
 
 mod app;
 #[doc(hidden)]
 pub mod broker;
+#[doc(hidden)]
+#[allow(
+    missing_docs,
+    missing_debug_implementations,
+    reason = "internal: public only for the binary"
+)]
+pub mod client;
 #[doc(hidden)]
 pub mod config;
 #[doc(hidden)]

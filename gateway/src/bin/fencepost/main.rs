@@ -2,7 +2,6 @@
 //! `commands`.
 
 mod arguments;
-mod client;
 mod commands;
 #[cfg(test)]
 mod docs;

@@ -4,21 +4,22 @@ use std::fmt::Debug;
 
 use clap::{Args, Subcommand, ValueEnum};
 use coordinator::machine::acl::{CLUSTER, Operation, Pattern, Permission, Resource};
+use gateway::client::Client;
+use gateway::client::acls::{self, ANY};
+use gateway::client::topics::str_bytes;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{DeleteAclsRequest, DescribeAclsRequest};
 use serde::Serialize;
 
-use crate::client::acls::{self, ANY};
-use crate::client::topics::str_bytes;
-use crate::client::{Client, Connect};
+use crate::commands::connect::ConnectArgs;
 use crate::output::{Failure, Format, Row, check_with_message, help, render};
 
 /// Arguments of `fencepost acl`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Acl {
     #[command(flatten)]
-    connect: Connect,
+    connect: ConnectArgs,
     /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
     format: Format,
@@ -181,7 +182,7 @@ impl Acl {
         if self.format == Format::Help {
             return help::<AclRow>();
         }
-        let client = &mut Client::new(&self.connect);
+        let client = &mut self.connect.client();
         let acls = match &self.verb {
             Verb::List {
                 resources,

@@ -6,17 +6,17 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Args;
+use gateway::client::admin::Admin;
+use gateway::client::http;
+use gateway::client::security::Security;
+use gateway::client::topics::Cluster;
+use gateway::client::{Client, Connect};
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use serde::Serialize;
 use store_adapter::runtime::Env;
 use tokio::net::{TcpStream, lookup_host};
 
 use super::health::{self, State};
-use crate::client::admin::Admin;
-use crate::client::http;
-use crate::client::security::Security;
-use crate::client::topics::Cluster;
-use crate::client::{Client, Connect};
 use crate::output::{Failure, Format, Row, help, or_dash, render};
 
 /// The APIs that clients require, by key and name.
@@ -160,7 +160,7 @@ impl Doctor {
                     failure.to_string(),
                     Some(advice),
                 );
-                return Err(failure);
+                return Err(failure.into());
             }
         };
         let missing = REQUIRED_APIS
@@ -370,7 +370,7 @@ async fn metadata(client: &mut Client) -> Result<MetadataResponse, Failure> {
         let request = MetadataRequest::default().with_topics(None);
         request.with_allow_auto_topic_creation(version < 4)
     };
-    client.metadata(build).await
+    Ok(client.metadata(build).await?)
 }
 
 fn check_metadata(metadata: &MetadataResponse, findings: &mut Findings) {

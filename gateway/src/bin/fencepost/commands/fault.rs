@@ -1,11 +1,12 @@
 //! `fencepost fault`: injects faults through the admin API.
 
 use clap::{Args, Subcommand};
+use gateway::client::admin::Admin;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::client::admin::{Admin, AdminArgs};
+use crate::commands::connect::AdminArgs;
 use crate::output::{Failure, Format, Row, help, render};
 
 /// Arguments of `fencepost fault`.
@@ -119,23 +120,20 @@ impl Row for ActiveFault {
     }
 }
 
-/// The faults of one broker.
-impl Admin {
-    pub(super) async fn add(&self, rule: &impl Serialize) -> Result<ActiveFault, Failure> {
-        let body = serde_json::to_string(rule).unwrap_or_default();
-        self.parse(self.call(Method::POST, "faults", body).await?)
-    }
+/// Adds a fault to one broker.
+pub(super) async fn add(admin: &Admin, rule: &impl Serialize) -> Result<ActiveFault, Failure> {
+    let body = serde_json::to_string(rule).unwrap_or_default();
+    Ok(admin.parse(admin.call(Method::POST, "faults", body).await?)?)
+}
 
-    pub(super) async fn list(&self) -> Result<Vec<ActiveFault>, Failure> {
-        self.parse(self.get("faults").await?["faults"].clone())
-    }
+pub(super) async fn list(admin: &Admin) -> Result<Vec<ActiveFault>, Failure> {
+    Ok(admin.parse(admin.get("faults").await?["faults"].clone())?)
+}
 
-    pub(super) async fn remove(&self, id: u64) -> Result<(), Failure> {
-        let path = format!("faults/{id}");
-        self.call(Method::DELETE, &path, String::new())
-            .await
-            .map(drop)
-    }
+pub(super) async fn remove(admin: &Admin, id: u64) -> Result<(), Failure> {
+    let path = format!("faults/{id}");
+    admin.call(Method::DELETE, &path, String::new()).await?;
+    Ok(())
 }
 
 impl Fault {
@@ -146,9 +144,9 @@ impl Fault {
         }
         let admin = self.admin.open()?;
         match self.verb {
-            Verb::Add(rule) => render(&[admin.add(&rule).await?], self.format),
-            Verb::List => render(&admin.list().await?, self.format),
-            Verb::Remove { id } => admin.remove(id).await.map(|()| String::new()),
+            Verb::Add(rule) => render(&[add(&admin, &rule).await?], self.format),
+            Verb::List => render(&list(&admin).await?, self.format),
+            Verb::Remove { id } => remove(&admin, id).await.map(|()| String::new()),
         }
     }
 }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
+use gateway::client::http::{self, HttpResponse};
 use serde::Serialize;
 
-use crate::client::admin::default_address;
-use crate::client::http::{self, HttpResponse};
+use crate::commands::connect::default_address;
 use crate::output::{Failure, Format, Row, help, or_dash, render};
 
 /// Arguments of `fencepost health`.

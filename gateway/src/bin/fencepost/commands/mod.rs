@@ -1,9 +1,10 @@
 //! Every subcommand except `serve`, one module each, with its arguments. A command reaches brokers
-//! through `client` and prints through `output`.
+//! through `gateway::client` and prints through `output`.
 
 pub(crate) mod acl;
 pub(crate) mod completions;
 pub(crate) mod configuration;
+mod connect;
 pub(crate) mod consume;
 pub(crate) mod demo;
 pub(crate) mod doctor;

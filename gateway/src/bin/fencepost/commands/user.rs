@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use gateway::client::Client;
+use gateway::client::topics::str_bytes;
 use gateway::config::read_text;
 use gateway::scram::Scram;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
@@ -12,15 +14,14 @@ use kafka_protocol::messages::{
 };
 use serde::Serialize;
 
-use crate::client::topics::str_bytes;
-use crate::client::{Client, Connect};
+use crate::commands::connect::ConnectArgs;
 use crate::output::{Failure, Format, Row, check_with_message, help, render};
 
 /// Arguments of `fencepost user`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct User {
     #[command(flatten)]
-    connect: Connect,
+    connect: ConnectArgs,
     /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
     format: Format,
@@ -83,7 +84,7 @@ impl User {
             return help::<Credential>();
         }
         let (client, blank) = (
-            &mut Client::new(&self.connect),
+            &mut self.connect.client(),
             AlterUserScramCredentialsRequest::default,
         );
         let mut rows = Vec::new();

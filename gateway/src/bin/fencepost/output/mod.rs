@@ -9,6 +9,7 @@ use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
 use clap::ValueEnum;
+use gateway::client::error::{self, ClientError};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use serde::{Serialize, Serializer};
@@ -80,8 +81,7 @@ impl Failure {
 
     /// Whether [`check`] created this failure from `error`.
     pub(crate) fn is(&self, error: ResponseError) -> bool {
-        let (name, code) = (gateway::metrics::error_name(error.code()), error.code());
-        matches!(self, Self::Rejected(text) if text.contains(&format!(": {name} ({code})")))
+        matches!(self, Self::Rejected(text) if ClientError::Rejected(text.clone()).is(error))
     }
 
     fn print(&self) {
@@ -103,26 +103,20 @@ impl Failure {
     }
 }
 
-/// Converts a Kafka error code to a failure. `what` describes the request.
-pub(crate) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Failure> {
-    match ResponseError::try_from_code(code) {
-        None => Ok(()),
-        Some(error) => {
-            let name = gateway::metrics::error_name(code);
-            let advice = match error {
-                ResponseError::UnknownTopicOrPartition => "; see `fencepost topic list`",
-                ResponseError::TransactionalIdNotFound => "; see `fencepost txn list`",
-                ResponseError::InvalidTopicException => {
-                    "; a name has 1 to 249 letters, digits, '.', '_' or '-'"
-                }
-                _ => "",
-            };
-            Err(Failure::Rejected(format!(
-                "{}: {name} ({code}){advice}",
-                what()
-            )))
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Rejected(why) => Self::Rejected(why),
+            ClientError::Usage(why) => Self::Usage(why),
+            ClientError::Unreachable(why) => Self::Unreachable(why),
+            ClientError::TimedOut(why) => Self::TimedOut(why),
         }
     }
+}
+
+/// Converts a Kafka error code to a failure. `what` describes the request.
+pub(crate) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Failure> {
+    Ok(error::check(code, what)?)
 }
 
 /// Like [`check`], but includes the broker's error message.
@@ -131,17 +125,7 @@ pub(crate) fn check_with_message(
     message: Option<&StrBytes>,
     what: impl FnOnce() -> String,
 ) -> Result<(), Failure> {
-    let detail = message.map(StrBytes::as_str).unwrap_or_default();
-    check(code, what).map_err(|failure| match failure {
-        // The broker's message replaces the generic advice, unless it is a single word, which only
-        // repeats the error code.
-        Failure::Rejected(text) if detail.contains(' ') => {
-            let end = format!("({code})");
-            let head = text.rsplit_once(&end).map_or(&*text, |(head, _)| head);
-            Failure::Rejected(format!("{head}{end}: {detail}"))
-        }
-        other => other,
-    })
+    Ok(error::check_with_message(code, message, what)?)
 }
 
 /// Spaces between two columns.

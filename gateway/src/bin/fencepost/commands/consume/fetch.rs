@@ -5,6 +5,10 @@ use std::io::{self, Write};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use gateway::client::batches::{self, FetchedRecord, ReadOptions};
+use gateway::client::list_offsets::{EARLIEST, Isolation, LATEST, offsets_at};
+use gateway::client::topics::{Cluster, PartitionId, str_bytes};
+use gateway::client::{Client, RETRY_BACKOFF, is_retriable};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{BrokerId, FetchRequest, TopicName};
@@ -12,10 +16,6 @@ use kafka_protocol::messages::{BrokerId, FetchRequest, TopicName};
 use super::check_write;
 use super::format::{Printer, RecordSource};
 use super::ranges::{Range, out_of_range_message};
-use crate::client::batches::{self, FetchedRecord, ReadOptions};
-use crate::client::list_offsets::{EARLIEST, Isolation, LATEST, offsets_at};
-use crate::client::topics::{Cluster, PartitionId, str_bytes};
-use crate::client::{Client, RETRY_BACKOFF, is_retriable};
 use crate::output::{Failure, check, print_diagnostic};
 
 /// The last Fetch version that identifies topics by name instead of ID.
@@ -182,8 +182,8 @@ impl Reader {
             }
             let tp = (self.topic.clone(), *partition);
             let leader = cluster.partitions.get(&tp).map(|info| info.leader);
-            if let Err(failure) = cluster.leader(&tp) {
-                return Ok(Step::Retry(failure));
+            if let Err(error) = cluster.leader(&tp) {
+                return Ok(Step::Retry(error.into()));
             }
             // Only `read_committed` responses list aborted transactions.
             let level = if self.shows_all && !state.reached_lso {

@@ -3,9 +3,9 @@
 use std::io::{self, Write};
 use std::str::FromStr;
 
+use gateway::client::batches::FetchedRecord;
 use serde_json::{Map, Value};
 
-use crate::client::batches::FetchedRecord;
 use crate::output::bytes::{hex, insert_bytes, unescape};
 
 /// Tokens of a format, and what they print.

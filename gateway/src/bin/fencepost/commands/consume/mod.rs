@@ -9,11 +9,12 @@ mod ranges;
 
 use std::io::{self, Write};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
+use gateway::client::Client;
+use gateway::client::list_offsets::Isolation;
+use gateway::client::topics::{Cluster, PartitionId};
 
-use crate::client::list_offsets::Isolation;
-use crate::client::topics::{Cluster, PartitionId};
-use crate::client::{Client, Connect};
+use crate::commands::connect::ConnectArgs;
 use crate::output::Failure;
 use crate::output::bytes::Delimiter;
 use crate::signals::Signals;
@@ -24,12 +25,32 @@ use ranges::{Bound, Span};
 /// How a record of a transaction is printed with `--txn`.
 const TXN_FORMAT: &str = "%t-%p@%o producer %P epoch %E sequence %q %x: %s\\n";
 
+/// The values of `--isolation`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum IsolationArg {
+    /// All records, including those of open and aborted transactions.
+    #[value(name = "read_uncommitted", alias = "uncommitted")]
+    ReadUncommitted,
+    /// Committed and non-transactional records, up to the last stable offset.
+    #[value(name = "read_committed", alias = "committed")]
+    ReadCommitted,
+}
+
+impl From<IsolationArg> for Isolation {
+    fn from(level: IsolationArg) -> Self {
+        match level {
+            IsolationArg::ReadUncommitted => Self::ReadUncommitted,
+            IsolationArg::ReadCommitted => Self::ReadCommitted,
+        }
+    }
+}
+
 /// Arguments of `fencepost consume`.
 #[derive(Debug, Clone, Args)]
 #[allow(clippy::struct_excessive_bools, reason = "flags of a command")]
 pub(crate) struct Consume {
     #[command(flatten)]
-    connect: Connect,
+    connect: ConnectArgs,
     /// Topic name
     topic: String,
     /// Read only this partition; can be repeated [default: all]
@@ -71,7 +92,7 @@ pub(crate) struct Consume {
     null: bool,
     /// Isolation level [default: read_committed, or read_uncommitted with --txn]
     #[arg(long, value_enum, value_name = "LEVEL")]
-    isolation: Option<Isolation>,
+    isolation: Option<IsolationArg>,
     /// Also print transaction markers and aborted records, and show the transaction status of each
     /// record
     #[arg(long)]
@@ -85,7 +106,7 @@ impl Consume {
             .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
         let span = Span::new(&self.offsets, self.exit)?;
         let printer = self.printer()?;
-        let mut client = Client::new(&self.connect);
+        let mut client = self.connect.client();
         let mut out = io::BufWriter::with_capacity(OUTPUT_BUFFER_LEN, io::stdout().lock());
         let ended = tokio::select! {
             biased;
@@ -107,11 +128,14 @@ impl Consume {
         printer: &Printer,
         out: &mut impl Write,
     ) -> Result<StopReason, Failure> {
-        let isolation = self.isolation.unwrap_or(if self.txn {
-            Isolation::ReadUncommitted
-        } else {
-            Isolation::ReadCommitted
-        });
+        let isolation = self.isolation.map_or(
+            if self.txn {
+                Isolation::ReadUncommitted
+            } else {
+                Isolation::ReadCommitted
+            },
+            Isolation::from,
+        );
         let selected = self.selected_partitions(client).await?;
         let ranges = ranges::resolve(client, &self.topic, &selected, span, isolation).await?;
         let mut reader = Reader::new(&self.topic, &ranges, isolation, self.txn, self.count);

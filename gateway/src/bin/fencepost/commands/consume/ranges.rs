@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use crate::client::list_offsets::{EARLIEST, Isolation, LATEST, query_offsets};
-use crate::client::topics::{Cluster, PartitionId, omitted_error};
-use crate::client::{Client, RETRY_BACKOFF, is_retriable};
+use gateway::client::list_offsets::{EARLIEST, Isolation, LATEST, query_offsets};
+use gateway::client::topics::{Cluster, PartitionId, omitted_error};
+use gateway::client::{Client, RETRY_BACKOFF, is_retriable};
+
 use crate::output::{Failure, check};
 
 /// A log position as specified with `--offset`.

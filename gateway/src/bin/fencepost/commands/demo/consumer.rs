@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use gateway::client::batches::{self, ReadOptions};
+use gateway::client::list_offsets::Isolation;
+use gateway::client::remote::{self, OFFSET_OUT_OF_RANGE, Remote};
+use gateway::client::topics::{PartitionId, str_bytes};
+use gateway::client::{Connect, CoordinatorKey};
 use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{
@@ -16,11 +21,6 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Encodable;
 
-use crate::client::batches::{self, ReadOptions};
-use crate::client::list_offsets::Isolation;
-use crate::client::remote::{self, OFFSET_OUT_OF_RANGE, Remote};
-use crate::client::topics::{PartitionId, str_bytes};
-use crate::client::{Connect, CoordinatorKey};
 use crate::output::{Failure, check};
 
 /// The last versions that need no second JoinGroup for a member id, and that name topics.
@@ -145,7 +145,7 @@ impl Consumer {
         let client = &mut self.remote.client;
         client
             .call_upto(None, COMMIT_VERSION, |_| request.clone())
-            .await
-            .map(drop)
+            .await?;
+        Ok(())
     }
 }

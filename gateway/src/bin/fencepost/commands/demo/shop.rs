@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use gateway::client::batch_builder::BatchBuilder;
+use gateway::client::topics::{Cluster, str_bytes};
+use gateway::client::{Client, Connect};
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
@@ -15,9 +18,6 @@ use twox_hash::XxHash64;
 
 use super::consumer::Consumer;
 use super::print_line;
-use crate::client::topics::{Cluster, str_bytes};
-use crate::client::{Client, Connect};
-use crate::commands::produce::batch::BatchBuilder;
 use crate::commands::produce::sender::Sender;
 use crate::commands::produce::session::Session;
 use crate::output::{Failure, check};

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use gateway::client::topics::Cluster;
+use gateway::client::{Client, CoordinatorKey};
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -13,8 +15,6 @@ use serde::Serialize;
 
 use super::scope::{self, Topics};
 use super::{GroupArgs, partial_result, str_bytes};
-use crate::client::topics::Cluster;
-use crate::client::{Client, CoordinatorKey};
 use crate::output::{Failure, Format, Row, check, render};
 
 /// Arguments of `fencepost group delete`.

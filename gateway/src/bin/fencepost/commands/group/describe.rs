@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use gateway::client::groups;
+use gateway::client::list_offsets::{LATEST, offsets_at};
+use gateway::client::topics::Cluster;
+use gateway::client::topics::PartitionId;
+use gateway::client::{Client, CoordinatorKey};
 use kafka_protocol::messages::ConsumerProtocolAssignment;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::protocol::Decodable;
 use serde::Serialize;
 
 use super::{GroupArgs, partial_result, scope};
-use crate::client::groups;
-use crate::client::list_offsets::{LATEST, offsets_at};
-use crate::client::topics::Cluster;
-use crate::client::topics::PartitionId;
-use crate::client::{Client, CoordinatorKey};
 use crate::output::{Failure, Format, Row, help, render};
 
 /// Arguments of `fencepost group describe`.

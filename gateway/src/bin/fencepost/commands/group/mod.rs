@@ -10,10 +10,11 @@ mod scope;
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
+use gateway::client::Client;
+use gateway::client::groups::{GroupListing, list};
+use gateway::client::topics::str_bytes;
 
-use crate::client::groups::{GroupListing, list};
-use crate::client::topics::str_bytes;
-use crate::client::{Client, Connect};
+use crate::commands::connect::ConnectArgs;
 use crate::output::{Failure, Format, Row, help, render};
 use delete::{Delete, DeleteOffsets};
 use describe::Describe;
@@ -37,7 +38,7 @@ const TYPES: &[&str] = &["classic", "consumer", "share", "streams"];
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Group {
     #[command(flatten)]
-    connect: Connect,
+    connect: ConnectArgs,
     /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
     format: Format,
@@ -76,7 +77,7 @@ impl Group {
         if self.format == Format::Help {
             return self.verb.help();
         }
-        let mut client = Client::new(&self.connect);
+        let mut client = self.connect.client();
         match self.verb {
             Verb::List(list) => render(&list.run(&mut client).await?, self.format),
             Verb::Describe(describe) => describe.run(&mut client, self.format).await,
@@ -178,6 +179,7 @@ fn parse_choice(text: &str, words: &[&str]) -> Result<String, Failure> {
 #[cfg(test)]
 mod tests {
     use bytes::{BufMut as _, Bytes, BytesMut};
+    use gateway::client::Connect;
     use kafka_protocol::messages::api_versions_response::ApiVersion;
     use kafka_protocol::messages::list_groups_response::ListedGroup;
     use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
@@ -240,7 +242,7 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         let mut client = Client::new(&Connect::to(&address, None, 30_000));
         tokio::select! {
-            listed = list(&mut client, &[], &[]) => listed,
+            listed = list(&mut client, &[], &[]) => Ok(listed?),
             () = serve(listener, codes) => panic!("it was left"),
         }
     }

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use gateway::client::topics::PartitionId;
+
 use super::csv::{self, Row};
-use crate::client::topics::PartitionId;
 
 /// New offsets, by the group that their row names.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
+use gateway::client::Client;
+use gateway::client::groups::{self, Committed};
+use gateway::client::list_offsets::{EARLIEST, LATEST, offsets_at};
+use gateway::client::topics::{Cluster, PartitionId, omitted_error};
 use gateway::config::read_text;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
@@ -13,10 +17,6 @@ use serde::Serialize;
 use super::plan::{self, Plan};
 use super::scope::{self, Topics};
 use super::{GroupArgs, partial_result};
-use crate::client::Client;
-use crate::client::groups::{self, Committed};
-use crate::client::list_offsets::{EARLIEST, LATEST, offsets_at};
-use crate::client::topics::{Cluster, PartitionId, omitted_error};
 use crate::output::{Failure, Format, Row, check, print_diagnostic, render};
 
 /// Maximum size of a `--from-file` file, in MiB.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use gateway::client::topics::PartitionId;
 
-use crate::client::topics::PartitionId;
 use crate::output::Failure;
 
 /// The partition number that stands for all partitions of a topic.

@@ -5,6 +5,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use clap::Args;
+use gateway::client::batches::split;
+use gateway::client::configs::{self, ConfigMap};
+use gateway::client::cursor::SLOW_STORAGE_HINT;
+use gateway::client::error::ClientError;
+use gateway::client::groups;
+use gateway::client::list_offsets::Isolation;
+use gateway::client::remote::{Bounds, Remote, all};
+use gateway::client::security::Security;
+use gateway::client::topics::{Cluster, PartitionId, PartitionMetadata};
+use gateway::client::{Client, Connect, RETRY_BACKOFF};
 use gateway::config::Settings;
 use gateway::topic_config::keys::{self, Use};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeLogDirsRequest};
@@ -14,15 +24,6 @@ use super::portable::portable;
 use super::report::{Level, Report, Reporting};
 use super::select::{self, GroupOffsets, Selection};
 use super::{TIMEOUT_MS, incomplete, pluralize};
-use crate::client::batches::split;
-use crate::client::configs::{self, ConfigMap};
-use crate::client::cursor::SLOW_STORAGE_HINT;
-use crate::client::groups;
-use crate::client::list_offsets::Isolation;
-use crate::client::remote::{Bounds, Remote, all};
-use crate::client::security::Security;
-use crate::client::topics::{Cluster, PartitionId, PartitionMetadata};
-use crate::client::{Client, Connect, RETRY_BACKOFF};
 use crate::output::{Failure, check};
 
 /// Broker configs that applications depend on.
@@ -106,7 +107,10 @@ impl Assess {
             ("replication", Ok(replication(&source.cluster))),
             ("acls", acls(&mut source.client).await),
             ("quotas", quotas(&mut source.client).await),
-            ("configs", broker.map(|it| broker_configs(&it))),
+            (
+                "configs",
+                broker.map(|it| broker_configs(&it)).map_err(Failure::from),
+            ),
             ("size", total),
         ] {
             add(&mut report, "cluster", check, found);
@@ -119,7 +123,12 @@ impl Assess {
                 .iter()
                 .find_map(|it| configs::value(it, "max.message.bytes")?.parse().ok());
             let configs = configs.map(|it| topic_configs(&it));
-            add(&mut report, &subject, "configs", configs);
+            add(
+                &mut report,
+                &subject,
+                "configs",
+                configs.map_err(Failure::from),
+            );
             let records = records(source, &topic, size, largest).await;
             add(&mut report, &subject, "records", records);
         }
@@ -169,7 +178,9 @@ impl Assess {
                         format!("{it} is not copied; set it on Fencepost"),
                     )
                 };
-                let notes = set.map(|set| set.into_iter().map(note).collect());
+                let notes = set
+                    .map_err(Failure::from)
+                    .map(|set| set.into_iter().map(note).collect());
                 add(report, &format!("group {name}"), "configs", notes);
             }
         }
@@ -211,7 +222,7 @@ fn replication(cluster: &Cluster) -> Vec<(Level, String)> {
 
 async fn acls(client: &mut Client) -> Findings {
     let response = client
-        .call(None, |_| crate::client::acls::match_all())
+        .call(None, |_| gateway::client::acls::match_all())
         .await?;
     if response.error_code != SECURITY_DISABLED {
         check(response.error_code, || "DescribeAcls".to_owned())?;
@@ -294,14 +305,14 @@ fn or_pass(found: Vec<(Level, String)>, why: &str) -> Vec<(Level, String)> {
 }
 
 /// Whether a topic is known to be stored only on the brokers' disks.
-fn is_local(configs: &Result<ConfigMap, Failure>) -> bool {
+fn is_local(configs: &Result<ConfigMap, ClientError>) -> bool {
     let is_tiered = |it| configs::value(it, "remote.storage.enable") == Some("true");
     configs.as_ref().is_ok_and(|it| !is_tiered(it))
 }
 
 fn total(
     sizes: &BTreeMap<String, i64>,
-    described: &BTreeMap<String, Result<ConfigMap, Failure>>,
+    described: &BTreeMap<String, Result<ConfigMap, ClientError>>,
 ) -> (Level, String) {
     let bytes: i64 = sizes.values().sum();
     match described.values().filter(|it| !is_local(it)).count() {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use gateway::client::groups::{self, Committed, GroupListing};
+use gateway::client::remote::Remote;
+use gateway::client::topics::{Cluster, PartitionId};
 use regex_automata::meta::Regex;
 
-use crate::client::groups::{self, Committed, GroupListing};
-use crate::client::remote::Remote;
-use crate::client::topics::{Cluster, PartitionId};
 use crate::output::Failure;
 
 #[derive(Debug, Clone, Args)]
@@ -128,7 +128,7 @@ impl Selection {
             }
             let read =
                 remote.with_retries(async |client| groups::committed(client, &name, stable).await);
-            let mut offsets = read.await;
+            let mut offsets = read.await.map_err(Failure::from);
             match &mut offsets {
                 Ok(offsets) => offsets
                     .retain(|topic_partition, _| topics.binary_search(&topic_partition.0).is_ok()),
@@ -144,9 +144,8 @@ impl Selection {
 }
 
 pub(super) async fn list(remote: &mut Remote) -> Result<Vec<GroupListing>, Failure> {
-    remote
-        .with_retries(async |client| groups::list(client, &[], &[]).await)
-        .await
+    let listed = remote.with_retries(async |client| groups::list(client, &[], &[]).await);
+    Ok(listed.await?)
 }
 
 #[cfg(test)]

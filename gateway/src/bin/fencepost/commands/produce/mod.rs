@@ -3,7 +3,6 @@
 //! The producer is always idempotent and uses `acks=all`. The command succeeds only if every record
 //! is acknowledged. Memory is bounded: input is read only as fast as it is acknowledged.
 
-pub(crate) mod batch;
 mod input;
 pub(crate) mod sender;
 pub(crate) mod session;
@@ -15,15 +14,16 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
+use gateway::client::batch_builder::{BatchBuilder, Header, partition_of};
+use gateway::client::topics::Cluster;
+use gateway::client::{Client, RETRY_BACKOFF, is_retriable};
 use serde::Serialize;
 use store_adapter::runtime::Env;
 
-use crate::client::topics::Cluster;
-use crate::client::{Client, Connect, RETRY_BACKOFF, is_retriable};
+use crate::commands::connect::ConnectArgs;
 use crate::output::bytes::Delimiter;
 use crate::output::{Failure, Format, Row, check, help, or_dash, render};
 use crate::signals::Signals;
-use batch::{BatchBuilder, Header, partition_of};
 use input::Input;
 use sender::{Acked, SendError, Sender};
 use session::Session;
@@ -39,7 +39,7 @@ const PENDING_LEN: usize = 4 << 20;
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Produce {
     #[command(flatten)]
-    connect: Connect,
+    connect: ConnectArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -144,7 +144,7 @@ impl Produce {
                 Box::new(file.map_err(named)?)
             }
         };
-        let client = &mut Client::new(&self.connect);
+        let client = &mut self.connect.client();
         let cluster = self.cluster(client).await?;
         client.add_bootstrap(cluster.brokers.values());
         let partitions = self.partitions(&cluster)?;
@@ -316,7 +316,7 @@ impl Run<'_> {
         let full = self
             .pending
             .get(&partition)
-            .is_some_and(|batch| batch.len() > 0 && batch.len() + line.len() > BATCH_LEN);
+            .is_some_and(|batch| !batch.is_empty() && batch.len() + line.len() > BATCH_LEN);
         let total: usize = self.pending.values().map(BatchBuilder::len).sum();
         if full || total > PENDING_LEN {
             self.send(client).await?;

@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use gateway::client::batch_builder::BatchBuilder;
+use gateway::client::topics::{Cluster, str_bytes};
+use gateway::client::{Client, RETRY_BACKOFF, is_retriable};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{ProduceRequest, TopicName, TransactionalId};
 use store_adapter::ids::Sequence;
 
-use super::batch::BatchBuilder;
 use super::session::Session;
-use crate::client::topics::{Cluster, str_bytes};
-use crate::client::{Client, RETRY_BACKOFF, is_retriable};
 use crate::output::{Failure, check_with_message};
 
 /// The last Produce version before transaction protocol 2. It still identifies topics by name.
@@ -164,7 +164,7 @@ impl Sender {
                     .entry(leader.to_owned())
                     .or_default()
                     .push(*partition),
-                Err(failure) => retry_error = Some(failure),
+                Err(error) => retry_error = Some(Failure::from(error)),
             }
         }
         for (leader, partitions) in by_leader {
@@ -172,7 +172,7 @@ impl Sender {
             let response = client
                 .call_upto(Some(&leader), PRODUCE_VERSION_MAX, |_| request)
                 .await;
-            let response = match response {
+            let response = match response.map_err(Failure::from) {
                 Ok(response) => response,
                 Err(failure @ (Failure::Unreachable(_) | Failure::TimedOut(_))) => {
                     *maybe_written = true;

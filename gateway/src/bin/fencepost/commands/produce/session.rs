@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use gateway::client::batch_builder::Producer;
+use gateway::client::topics::str_bytes;
+use gateway::client::{Client, CoordinatorKey, RETRY_BACKOFF, is_retriable};
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse,
@@ -10,9 +13,6 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Request;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
-use super::batch::Producer;
-use crate::client::topics::str_bytes;
-use crate::client::{Client, CoordinatorKey, RETRY_BACKOFF, is_retriable};
 use crate::output::{Failure, check};
 
 /// The last AddPartitionsToTxn version for clients. Newer versions are for brokers.
@@ -144,7 +144,7 @@ async fn call_with_retries<R: Request>(
             Err(failure) if failure.is_connection_error() && client.monotonic() < deadline => {
                 client.sleep(RETRY_BACKOFF).await;
             }
-            response => return response,
+            response => return Ok(response?),
         }
     }
 }

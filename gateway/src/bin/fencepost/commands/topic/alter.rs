@@ -1,6 +1,9 @@
 //! `fencepost topic alter`: validates all changes before applying any.
 
 use clap::Args;
+use gateway::client::Client;
+use gateway::client::configs::TOPIC_RESOURCE;
+use gateway::client::topics::str_bytes;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -11,9 +14,6 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use super::{Outcome, missing_result, pair};
-use crate::client::Client;
-use crate::client::configs::TOPIC_RESOURCE;
-use crate::client::topics::str_bytes;
 use crate::output::{Failure, Row, check_with_message};
 
 /// Arguments of `fencepost topic alter`.

@@ -1,9 +1,9 @@
 //! `fencepost topic configs`.
 
 use clap::Args;
+use gateway::client::Client;
+use gateway::client::configs::{Config, Source, list_for_topics};
 
-use crate::client::Client;
-use crate::client::configs::{Config, Source, list_for_topics};
 use crate::output::{Failure, Row, or_dash};
 
 /// Arguments of `fencepost topic configs`.

@@ -1,13 +1,13 @@
 //! `fencepost topic create`.
 
 use clap::Args;
+use gateway::client::Client;
+use gateway::client::topics::str_bytes;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use serde::Serialize;
 
 use super::{Outcome, pair};
-use crate::client::Client;
-use crate::client::topics::str_bytes;
 use crate::output::{Failure, Row, check_with_message, or_dash};
 
 /// TOPIC_ALREADY_EXISTS.

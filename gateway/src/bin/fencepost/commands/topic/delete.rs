@@ -1,13 +1,13 @@
 //! `fencepost topic delete`.
 
 use clap::Args;
+use gateway::client::Client;
+use gateway::client::topics::str_bytes;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{DeleteTopicsRequest, TopicName};
 use serde::Serialize;
 
 use super::Outcome;
-use crate::client::Client;
-use crate::client::topics::str_bytes;
 use crate::output::{Failure, Row, check_with_message};
 
 /// UNKNOWN_TOPIC_OR_PARTITION.

@@ -10,7 +10,7 @@ mod show;
 
 use clap::{Args, Subcommand};
 
-use crate::client::{Client, Connect};
+use crate::commands::connect::ConnectArgs;
 use crate::output::{Failure, Format, Row, help, render};
 use alter::Alter;
 use configs::Configs;
@@ -23,7 +23,7 @@ use show::{Describe, List, Partitions};
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Topic {
     #[command(flatten)]
-    connect: Connect,
+    connect: ConnectArgs,
     /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
     format: Format,
@@ -54,7 +54,7 @@ enum Verb {
 impl Topic {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
-        let client = &mut Client::new(&self.connect);
+        let client = &mut self.connect.client();
         let format = self.format;
         if format == Format::Help {
             return self.verb.help();
@@ -79,7 +79,7 @@ impl Verb {
             Self::Create(_) => help::<create::Creation>(),
             Self::Describe(_) => help::<show::Described>(),
             Self::Partitions(_) => help::<show::PartitionState>(),
-            Self::Configs(_) => help::<crate::client::configs::Config>(),
+            Self::Configs(_) => help::<gateway::client::configs::Config>(),
             Self::Alter(_) => help::<alter::Alteration>(),
             Self::Delete(_) => help::<delete::Deleted>(),
             Self::DeleteRecords(_) => help::<records::Trimmed>(),

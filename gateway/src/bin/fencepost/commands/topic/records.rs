@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use gateway::client::Client;
+use gateway::client::list_offsets::{EARLIEST, LATEST, offsets_at};
+use gateway::client::topics::{Cluster, PartitionId, str_bytes};
 use gateway::config::read_text;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
@@ -12,9 +15,6 @@ use kafka_protocol::messages::{DeleteRecordsRequest, TopicName};
 use serde::{Deserialize, Serialize};
 
 use super::{Outcome, missing_result};
-use crate::client::Client;
-use crate::client::list_offsets::{EARLIEST, LATEST, offsets_at};
-use crate::client::topics::{Cluster, PartitionId, str_bytes};
 use crate::output::{Failure, Row, check};
 
 /// The DeleteRecords offset that means the high watermark.

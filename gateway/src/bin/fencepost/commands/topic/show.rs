@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use gateway::client::Client;
+use gateway::client::configs::{self, Source};
+use gateway::client::list_offsets::{EARLIEST, Isolation, LATEST, query_offsets};
+use gateway::client::topics::{Cluster, PartitionId, PartitionMetadata};
 use serde::Serialize;
 
-use crate::client::Client;
-use crate::client::configs::{self, Source};
-use crate::client::list_offsets::{EARLIEST, Isolation, LATEST, query_offsets};
-use crate::client::topics::{Cluster, PartitionId, PartitionMetadata};
 use crate::output::{Failure, Row, or_dash};
 
 /// Arguments of `fencepost topic list`.

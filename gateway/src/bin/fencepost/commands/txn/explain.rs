@@ -1,11 +1,11 @@
 //! `fencepost txn explain`: the transactions that block consumers.
 
 use clap::Args;
+use gateway::client::admin::{Admin, url_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::client::Connect;
-use crate::client::admin::{Admin, AdminArgs, url_encode};
+use crate::commands::connect::{AdminArgs, ConnectArgs};
 use crate::commands::health;
 use crate::output::{Failure, Format, Row, printable, render};
 
@@ -136,7 +136,11 @@ impl Explain {
         Ok((query, text(&view["summary"]).to_owned()))
     }
 
-    pub(super) async fn run(self, connect: &Connect, format: Format) -> Result<String, Failure> {
+    pub(super) async fn run(
+        self,
+        connect: &ConnectArgs,
+        format: Format,
+    ) -> Result<String, Failure> {
         let admin = self.admin.open_for(connect).await?;
         let (filters, all_clear) = self.scope(&admin).await?;
         let is_exact = self.transactional_id.is_some() || self.partition.is_some();

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{ArgGroup, Args};
+use gateway::client::Client;
+use gateway::client::configs;
+use gateway::client::topics::{Cluster, PartitionId};
 use serde::Serialize;
 
 use super::ids;
 use super::partitions::{self, ActiveProducer};
-use crate::client::Client;
-use crate::client::configs;
-use crate::client::topics::{Cluster, PartitionId};
 use crate::output::{Failure, Format, Row, check, render};
 
 /// Milliseconds of a minute.

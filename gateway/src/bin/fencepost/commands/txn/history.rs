@@ -5,13 +5,14 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use clap::Args;
+use gateway::client::admin::url_encode;
+use gateway::client::http;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use store_adapter::runtime::Env;
 
-use crate::client::admin::{AdminArgs, url_encode};
-use crate::client::{Connect, http};
+use crate::commands::connect::{AdminArgs, ConnectArgs};
 use crate::output::{Failure, Format, Row, print_diagnostic, printable, render};
 use crate::signals::Signals;
 
@@ -76,7 +77,7 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) async fn run(self, connect: &Connect) -> Result<Vec<Transition>, Failure> {
+    pub(super) async fn run(self, connect: &ConnectArgs) -> Result<Vec<Transition>, Failure> {
         let admin = self.admin.open_for(connect).await?;
         let id = url_encode(&self.transactional_id);
         let path = format!("transactions/{id}/history?limit={}", self.limit);
@@ -163,7 +164,11 @@ impl Printer {
 }
 
 impl Watch {
-    pub(super) async fn run(self, connect: &Connect, format: Format) -> Result<String, Failure> {
+    pub(super) async fn run(
+        self,
+        connect: &ConnectArgs,
+        format: Format,
+    ) -> Result<String, Failure> {
         let mut signals = Signals::new()
             .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
         tokio::select! {
@@ -186,7 +191,7 @@ impl Watch {
     }
 
     /// Once it has been connected, it reconnects and resumes for as long as it runs.
-    async fn follow(&self, connect: &Connect, format: Format) -> Result<(), Failure> {
+    async fn follow(&self, connect: &ConnectArgs, format: Format) -> Result<(), Failure> {
         let admin = self.admin.open_for(connect).await?;
         // The stream has no timeout, so a silent port would pass for an idle broker.
         admin.cluster().await?;
@@ -217,8 +222,8 @@ impl Watch {
                         print_diagnostic(&format!("warning: {why}; retrying"));
                     }
                 }
-                (Ok((status, _)), _) => return Err(admin.failure(status, &printer.rest)),
-                (Err(failure), false) => return Err(failure),
+                (Ok((status, _)), _) => return Err(admin.failure(status, &printer.rest).into()),
+                (Err(failure), false) => return Err(failure.into()),
             }
             Env::real().clock.sleep(RECONNECT_PAUSE).await;
         }

@@ -1,6 +1,8 @@
 //! The subcommands that send requests to coordinators: `list`, `describe` and `force-terminate`.
 
 use clap::Args;
+use gateway::client::topics::str_bytes;
+use gateway::client::{Client, CoordinatorKey};
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, InitProducerIdRequest,
@@ -10,8 +12,6 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use super::or_none;
-use crate::client::topics::str_bytes;
-use crate::client::{Client, CoordinatorKey};
 use crate::output::{Failure, Row, check};
 
 /// TRANSACTIONAL_ID_NOT_FOUND.
@@ -337,4 +337,5 @@ async fn init_producer_id(
             |response: &InitProducerIdResponse| response.error_code,
         )
         .await
+        .map_err(Failure::from)
 }

@@ -8,7 +8,7 @@ mod partitions;
 
 use clap::{Args, Subcommand};
 
-use crate::client::{Client, Connect};
+use crate::commands::connect::ConnectArgs;
 use crate::output::{Failure, Format, help, render};
 use explain::Explain;
 use hanging::FindHanging;
@@ -20,7 +20,7 @@ use partitions::{Abort, DescribeProducers};
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Txn {
     #[command(flatten)]
-    connect: Connect,
+    connect: ConnectArgs,
     /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
     format: Format,
@@ -56,7 +56,7 @@ enum Verb {
 impl Txn {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
-        let client = &mut Client::new(&self.connect);
+        let client = &mut self.connect.client();
         let format = self.format;
         if format == Format::Help {
             return self.verb.help();

@@ -1,6 +1,8 @@
 //! The subcommands that send requests to partition leaders: `describe-producers` and `abort`.
 
 use clap::Args;
+use gateway::client::topics::{Cluster, PartitionId, omitted_error, str_bytes};
+use gateway::client::{Client, RETRY_BACKOFF};
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
 use kafka_protocol::messages::write_txn_markers_request::{
@@ -13,8 +15,6 @@ use serde::Serialize;
 
 use super::ids::ongoing;
 use super::or_none;
-use crate::client::topics::{Cluster, PartitionId, omitted_error, str_bytes};
-use crate::client::{Client, RETRY_BACKOFF};
 use crate::output::{Failure, Row, check, print_diagnostic};
 
 /// Transient errors after which an abort has had no effect: `NOT_LEADER_OR_FOLLOWER (6)`,

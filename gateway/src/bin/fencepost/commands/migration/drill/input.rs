@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use gateway::client::batch_builder::{BatchBuilder, Producer, partition_of};
+use gateway::client::remote::{Remote, all};
+use gateway::client::topics::PartitionId;
 use gateway::config::read_text;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
@@ -10,9 +13,6 @@ use store_adapter::runtime::Env;
 use twox_hash::XxHash64;
 
 use super::Drill;
-use crate::client::remote::{Remote, all};
-use crate::client::topics::PartitionId;
-use crate::commands::produce::batch::{BatchBuilder, Producer, partition_of};
 use crate::commands::produce::sender::Sender;
 use crate::commands::produce::session::Session;
 use crate::output::Failure;
@@ -133,7 +133,8 @@ pub(super) async fn write(remote: &mut Remote, slice: &Slice) -> Result<(), Fail
         let data = PartitionProduceData::default().with_records(Some(batch));
         (topic_partition.clone(), data)
     });
-    all(remote.produce(-1, &data.collect()).await).map(drop)
+    all(remote.produce(-1, &data.collect()).await)?;
+    Ok(())
 }
 
 /// Writes the records in transactions that are aborted, one for each topic.

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use gateway::client::groups;
+use gateway::client::topics::str_bytes;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{GroupId, LeaveGroupRequest};
 
 use super::preset::Preset;
 use super::processes::{Process, instance_log, last_line};
 use super::run::{POLL, Run};
-use crate::client::groups;
-use crate::client::topics::str_bytes;
 use crate::commands::migration::report::Level;
 use crate::output::Failure;
 
@@ -110,7 +110,7 @@ impl Run<'_> {
 
     async fn transactional_ids(&self) -> Result<u64, Failure> {
         let admin = self.admin();
-        admin.parse(admin.get("transactions").await?["matched"].take())
+        Ok(admin.parse(admin.get("transactions").await?["matched"].take())?)
     }
 
     async fn members(&mut self) -> Result<BTreeSet<Member>, Failure> {
@@ -130,6 +130,7 @@ impl Run<'_> {
             .with_members(vec![
                 MemberIdentity::default().with_member_id(str_bytes(&member)),
             ]);
-        self.remote.client.call(None, |_| request).await.map(drop)
+        self.remote.client.call(None, |_| request).await?;
+        Ok(())
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
+use gateway::client::cursor::{Entry, hash};
 use serde_json::Value;
 
 use super::Drill;
-use crate::client::cursor::{Entry, hash};
 
 /// Bytes of a key or value that a report shows.
 const SHOWN_MAX: usize = 80;

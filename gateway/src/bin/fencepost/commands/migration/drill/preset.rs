@@ -1,9 +1,9 @@
 //! The faults that a drill injects.
 
 use clap::ValueEnum;
+use gateway::client::CLIENT_ID;
 use serde_json::{Value, json};
 
-use crate::client::CLIENT_ID;
 use crate::commands::migration::report::Level;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

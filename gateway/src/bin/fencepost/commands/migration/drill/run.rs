@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
+use gateway::client::admin::Admin;
+use gateway::client::cursor::Cursor;
+use gateway::client::remote::{Bounds, Remote, all};
+use gateway::client::topics::PartitionId;
+use gateway::client::{Connect, groups};
 use tempfile::TempDir;
 
 use super::Drill;
@@ -12,11 +17,7 @@ use super::known_bugs;
 use super::output::Output;
 use super::preset::{Preset, Victim};
 use super::processes::{Addresses, BROKER_DATA, BROKER_LOG, Process, instance_log, last_line};
-use crate::client::admin::Admin;
-use crate::client::cursor::Cursor;
-use crate::client::remote::{Bounds, Remote, all};
-use crate::client::topics::PartitionId;
-use crate::client::{Connect, groups};
+use crate::commands::fault;
 use crate::commands::migration::mirror::create;
 use crate::commands::migration::report::Level;
 use crate::commands::migration::{TIMEOUT_MS, pluralize, select};
@@ -172,14 +173,14 @@ impl<'a> Run<'a> {
 
     pub(super) async fn inject(&self, preset: Preset) -> Result<(), Failure> {
         for rule in preset.rules() {
-            self.admin().add(&rule).await?;
+            fault::add(&self.admin(), &rule).await?;
         }
         Ok(())
     }
 
     pub(super) async fn remove_faults(&self) -> Result<(), Failure> {
-        for fault in self.admin().list().await? {
-            self.admin().remove(fault.id).await?;
+        for fault in fault::list(&self.admin()).await? {
+            fault::remove(&self.admin(), fault.id).await?;
         }
         Ok(())
     }
@@ -270,7 +271,7 @@ impl<'a> Run<'a> {
         let Some(preset) = self.armed else {
             return Ok(false);
         };
-        let faults = self.admin().list().await?;
+        let faults = fault::list(&self.admin()).await?;
         if faults.iter().all(|fault| fault.fired == 0) {
             return Ok(false);
         }

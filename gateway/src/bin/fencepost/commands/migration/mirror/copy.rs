@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use gateway::client::RETRY_BACKOFF;
+use gateway::client::batches::split;
+use gateway::client::cursor::SLOW_STORAGE_HINT;
+use gateway::client::list_offsets::Isolation;
+use gateway::client::remote::{Fetched, OFFSET_OUT_OF_RANGE, PerPartition, Remote};
+use gateway::client::topics::PartitionId;
 use gateway::import::{ACKS, LOG_START_TAG};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 
 use super::Progress;
 use super::plan::{Import, PartitionCopy, Step, TargetLog, is_filler};
-use crate::client::RETRY_BACKOFF;
-use crate::client::batches::split;
-use crate::client::cursor::SLOW_STORAGE_HINT;
-use crate::client::list_offsets::Isolation;
-use crate::client::remote::{Fetched, OFFSET_OUT_OF_RANGE, PerPartition, Remote};
-use crate::client::topics::PartitionId;
 use crate::output::Failure;
 
 /// Empty single-partition fetches that are allowed before the timeout starts to run.
@@ -46,7 +46,7 @@ impl PartitionCopy {
     /// Removes this partition's result from `outcomes`. A failure stops the copy.
     fn take_result<T>(&mut self, outcomes: &mut PerPartition<T>) -> Option<T> {
         let outcome = outcomes.remove(&self.topic_partition)?;
-        outcome.map_err(|failure| self.fail(failure)).ok()
+        outcome.map_err(|error| self.fail(error.into())).ok()
     }
 
     fn fail(&mut self, failure: Failure) {

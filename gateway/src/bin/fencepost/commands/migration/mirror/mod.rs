@@ -13,6 +13,10 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
+use gateway::client::remote::Remote;
+use gateway::client::security::Security;
+use gateway::client::topics::PartitionId;
+use gateway::client::{Connect, acls, configs};
 use gateway::import::HOSTS_CONFIG;
 use kafka_protocol::error::ResponseError;
 use serde::Serialize;
@@ -25,10 +29,6 @@ use self::topics::Topic;
 pub(super) use self::topics::create;
 use super::select::Selection;
 use super::{TIMEOUT_MS, WORKERS, timeout_as_unreachable};
-use crate::client::remote::Remote;
-use crate::client::security::Security;
-use crate::client::topics::PartitionId;
-use crate::client::{Connect, acls, configs};
 use crate::output::{Failure, Format, MESSAGE_SEPARATOR, Row, help, print_diagnostic, render};
 use crate::signals::Signals;
 

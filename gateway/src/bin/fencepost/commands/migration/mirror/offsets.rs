@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use gateway::client::groups;
+
 use super::Run;
-use crate::client::groups;
 use crate::commands::migration::select::GroupOffsets;
 use crate::output::{Failure, check};
 

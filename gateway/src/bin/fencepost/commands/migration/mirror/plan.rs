@@ -1,13 +1,13 @@
 //! Pure logic that decides what to fetch for one partition, and which batches to import.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use gateway::client::batches::split;
+use gateway::client::remote::{Bounds, Fetched};
+use gateway::client::topics::PartitionId;
 use store_adapter::batch::{Batch, BatchHeader};
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 use uuid::Uuid;
 
-use crate::client::batches::split;
-use crate::client::remote::{Bounds, Fetched};
-use crate::client::topics::PartitionId;
 use crate::output::Failure;
 
 /// The largest batch that the default store accepts.

@@ -1,8 +1,8 @@
+use gateway::client::batch_builder::{BatchBuilder, Producer};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use store_adapter::ids::LeaderEpoch;
 
 use super::*;
-use crate::commands::produce::batch::{BatchBuilder, Producer};
 
 /// Two records from `offset`, whose sequence number and value are `number`.
 fn batch(offset: i64, number: u8) -> Bytes {

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gateway::client::configs;
+use gateway::client::groups::describe;
+use gateway::client::remote::{Bounds, Remote, all};
+use gateway::client::topics::PartitionId;
 use gateway::import::{ABORT_TAG, ACKS, COPIED_CONFIG, PROMOTED_CONFIG, SOURCE_CONFIG};
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 
 use super::topics::{set_configs, sum_of_ends};
 use super::{Mirrored, Run};
-use crate::client::configs;
-use crate::client::groups::describe;
-use crate::client::remote::{Bounds, Remote, all};
-use crate::client::topics::PartitionId;
 use crate::commands::migration::select::Selection;
 use crate::output::{Failure, MESSAGE_SEPARATOR, print_diagnostic};
 
@@ -177,5 +177,6 @@ async fn promote(target: &mut Remote, topics: &[String]) -> Result<(), Failure> 
         .partition_ids(topics)
         .into_iter()
         .map(|topic_partition| (topic_partition, abort.clone()));
-    all(target.produce(ACKS, &aborts.collect()).await).map(drop)
+    all(target.produce(ACKS, &aborts.collect()).await)?;
+    Ok(())
 }

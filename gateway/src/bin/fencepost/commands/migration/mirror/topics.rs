@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use gateway::client::configs::{self, ConfigMap, Source, TOPIC_RESOURCE};
+use gateway::client::remote::{Bounds, Remote, all};
+use gateway::client::topics::{PartitionId, str_bytes};
 use gateway::import::{COPIED_CONFIG, SOURCE_CONFIG};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -14,9 +17,6 @@ use kafka_protocol::messages::{
 
 use super::plan::PartitionCopy;
 use super::{PASS_INTERVAL, Run, is_transient};
-use crate::client::configs::{self, ConfigMap, Source, TOPIC_RESOURCE};
-use crate::client::remote::{Bounds, Remote, all};
-use crate::client::topics::{PartitionId, str_bytes};
 use crate::commands::migration::portable::{self, Configs, Portable, portable};
 use crate::output::{Failure, check, check_with_message};
 

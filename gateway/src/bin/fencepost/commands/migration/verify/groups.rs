@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use gateway::client::cursor::Cursor;
+use gateway::client::remote::{Remote, all};
+use gateway::client::topics::PartitionId;
+
 use super::partition::{Outcome, PartitionPair};
 use super::{Clusters, Match, Verify};
-use crate::client::cursor::Cursor;
-use crate::client::remote::{Remote, all};
-use crate::client::topics::PartitionId;
 use crate::commands::group::plan;
 use crate::commands::migration::pluralize;
 use crate::commands::migration::report::{Level, Report};

@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
+use gateway::client::Connect;
+use gateway::client::remote::Remote;
+use gateway::client::security::Security;
 
 use self::groups::GroupComparison;
 use self::partition::{Outcome, PartitionPair};
 use super::report::{Level, Report, Reporting, write_file};
 use super::select::Selection;
 use super::{TIMEOUT_MS, WORKERS, duration, incomplete, pluralize};
-use crate::client::Connect;
-use crate::client::remote::Remote;
-use crate::client::security::Security;
 use crate::output::Failure;
 
 const POLL: Duration = Duration::from_millis(250);

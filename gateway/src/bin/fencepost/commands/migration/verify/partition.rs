@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use gateway::client::remote::Bounds;
+use gateway::client::topics::PartitionId;
+
 use super::records::{Comparison, Stopped};
 use super::{Clusters, Match, Verify};
-use crate::client::remote::Bounds;
-use crate::client::topics::PartitionId;
 use crate::output::Failure;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +50,10 @@ pub(super) async fn refresh_bounds(clusters: &mut Clusters, pairs: &mut [&mut Pa
         .await;
     for pair in pairs {
         let both = (left[&pair.left].clone(), right[&pair.right].clone());
-        pair.bounds = both.0.and_then(|left| Ok([left, both.1?]));
+        pair.bounds = both
+            .0
+            .and_then(|left| Ok([left, both.1?]))
+            .map_err(Failure::from);
         pair.initial = pair.initial.or(pair.bounds.clone().ok());
     }
 }

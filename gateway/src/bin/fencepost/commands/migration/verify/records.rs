@@ -4,12 +4,12 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use bytes::Bytes;
+use gateway::client::cursor::{Cursor, Entry, hash};
+use gateway::client::remote::all;
 
 use super::partition::PartitionPair;
 use super::table::Table;
 use super::{Clusters, Match, Verify};
-use crate::client::cursor::{Cursor, Entry, hash};
-use crate::client::remote::all;
 use crate::commands::migration::{WORKERS, pluralize};
 use crate::output::Failure;
 

@@ -52,7 +52,7 @@ impl<V: Default> Table<V> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::cursor::hash;
+    use gateway::client::cursor::hash;
 
     #[test]
     fn small_table_counts_each_key_in_exactly_one_pass() {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use gateway::client::configs::{self, ConfigMap, Source};
 use gateway::import;
 use kafka_protocol::error::ResponseError;
 
 use super::partition::PartitionPair;
 use super::{Clusters, Match, Verify};
-use crate::client::configs::{self, ConfigMap, Source};
 use crate::commands::migration::portable;
 use crate::commands::migration::report::{Level, Report};
 use crate::output::{Failure, check};

@@ -2,33 +2,30 @@
 
 use std::collections::BTreeMap;
 
-use clap::ValueEnum;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
 
 use super::Client;
+use super::error::{ClientError, check};
 use super::topics::{PartitionId, str_bytes};
-use crate::output::{Failure, check};
 
 /// ListOffsets timestamp: the end of the log.
-pub(crate) const LATEST: i64 = -1;
+pub const LATEST: i64 = -1;
 /// ListOffsets timestamp: its start.
-pub(crate) const EARLIEST: i64 = -2;
+pub const EARLIEST: i64 = -2;
 
 /// What a reader sees of transactions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Isolation {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Isolation {
     /// All records, including those of open and aborted transactions.
-    #[value(name = "read_uncommitted", alias = "uncommitted")]
     ReadUncommitted,
     /// Committed and non-transactional records, up to the last stable offset.
-    #[value(name = "read_committed", alias = "committed")]
     ReadCommitted,
 }
 
 impl Isolation {
     /// The number on the wire.
-    pub(crate) fn level(self) -> i8 {
+    pub fn level(self) -> i8 {
         match self {
             Self::ReadUncommitted => 0,
             Self::ReadCommitted => 1,
@@ -38,12 +35,12 @@ impl Isolation {
 
 /// The offset of each partition at a timestamp (or [`EARLIEST`], [`LATEST`]); `None` if the
 /// partition has no record at or after it.
-pub(crate) async fn offsets_at(
+pub async fn offsets_at(
     client: &mut Client,
     leaders: &BTreeMap<PartitionId, String>,
     topic_partitions: impl IntoIterator<Item = &PartitionId>,
     timestamp: i64,
-) -> Result<BTreeMap<PartitionId, Option<i64>>, Failure> {
+) -> Result<BTreeMap<PartitionId, Option<i64>>, ClientError> {
     let results = query_offsets(
         client,
         leaders,
@@ -60,19 +57,19 @@ pub(crate) async fn offsets_at(
 }
 
 /// Like [`offsets_at`], but with an isolation level, and returns each partition's error code.
-pub(crate) async fn query_offsets(
+pub async fn query_offsets(
     client: &mut Client,
     leaders: &BTreeMap<PartitionId, String>,
     topic_partitions: impl IntoIterator<Item = &PartitionId>,
     timestamp: i64,
     isolation: Isolation,
-) -> Result<BTreeMap<PartitionId, (i16, Option<i64>)>, Failure> {
+) -> Result<BTreeMap<PartitionId, (i16, Option<i64>)>, ClientError> {
     let mut by_leader: BTreeMap<&str, BTreeMap<&str, Vec<ListOffsetsPartition>>> = BTreeMap::new();
     for tp in topic_partitions {
         let missing = || format!("{}-{} does not exist or has no leader", tp.0, tp.1);
         let leader = leaders
             .get(tp)
-            .ok_or_else(|| Failure::Rejected(missing()))?;
+            .ok_or_else(|| ClientError::Rejected(missing()))?;
         let topics = by_leader.entry(leader).or_default();
         topics.entry(&tp.0).or_default().push(
             ListOffsetsPartition::default()

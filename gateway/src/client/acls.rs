@@ -4,13 +4,13 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::{CreateAclsRequest, DescribeAclsRequest};
 
 use super::Client;
-use crate::output::{Failure, check_with_message};
+use super::error::{ClientError, check_with_message};
 
 /// The filter value that matches anything.
-pub(crate) const ANY: i8 = 1;
+pub const ANY: i8 = 1;
 
 /// The filter that matches every ACL.
-pub(crate) fn match_all() -> DescribeAclsRequest {
+pub fn match_all() -> DescribeAclsRequest {
     DescribeAclsRequest::default()
         .with_resource_type_filter(ANY)
         .with_resource_name_filter(None)
@@ -21,10 +21,10 @@ pub(crate) fn match_all() -> DescribeAclsRequest {
         .with_permission_type(ANY)
 }
 
-pub(crate) async fn list(
+pub async fn list(
     client: &mut Client,
     filter: DescribeAclsRequest,
-) -> Result<Vec<AclCreation>, Failure> {
+) -> Result<Vec<AclCreation>, ClientError> {
     let response = client.call(None, |_| filter).await?;
     let what = || "DescribeAcls".to_owned();
     check_with_message(response.error_code, response.error_message.as_ref(), what)?;
@@ -44,7 +44,7 @@ pub(crate) async fn list(
 }
 
 /// Creates ACLs. Existing ones are unchanged.
-pub(crate) async fn create(client: &mut Client, acls: &[AclCreation]) -> Result<(), Failure> {
+pub async fn create(client: &mut Client, acls: &[AclCreation]) -> Result<(), ClientError> {
     // Kafka takes at most 10,000 in a request.
     for acls in acls.chunks(5000) {
         let request = CreateAclsRequest::default().with_creations(acls.to_vec());

@@ -3,14 +3,14 @@
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use gateway::config::jaas;
-use gateway::scram::{self, Scram};
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
 
 use super::Properties;
 use crate::client::connection::Connection;
-use crate::output::{check, check_with_message};
+use crate::client::error::{check, check_with_message};
+use crate::config::jaas;
+use crate::protocol::scram::{self, Scram};
 
 /// Kafka allows 4,096 to 16,384 iterations. The upper bound here only limits the time spent.
 const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=1_000_000;

@@ -1,19 +1,24 @@
-//! The Kafka client of the command line. It sends one request at a time, at the newest version that
-//! both sides support. Requests that several commands share belong here, and so does the admin API
-//! client.
+//! A Kafka client. **Internal: it is public only for the `fencepost` binary, and any release may
+//! change it.**
+//!
+//! It sends one request at a time, at the newest version that both sides support. Requests that
+//! several callers share belong here, and so does the admin API client. Argument parsing, output
+//! and exit codes belong to the binary.
 
-pub(crate) mod acls;
-pub(crate) mod admin;
-pub(crate) mod batches;
-pub(crate) mod configs;
+pub mod acls;
+pub mod admin;
+pub mod batch_builder;
+pub mod batches;
+pub mod configs;
 mod connection;
-pub(crate) mod cursor;
-pub(crate) mod groups;
-pub(crate) mod http;
-pub(crate) mod list_offsets;
-pub(crate) mod remote;
-pub(crate) mod security;
-pub(crate) mod topics;
+pub mod cursor;
+pub mod error;
+pub mod groups;
+pub mod http;
+pub mod list_offsets;
+pub mod remote;
+pub mod security;
+pub mod topics;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +26,6 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Args;
 use futures_util::future::select_ok;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
@@ -29,13 +33,13 @@ use kafka_protocol::protocol::{Request, StrBytes};
 use store_adapter::runtime::{Clock, Env};
 
 use self::connection::Connection;
+use self::error::{ClientError, check};
 use self::security::Security;
-use crate::output::{Failure, check};
 
-pub(crate) const CLIENT_ID: &str = "fencepost";
+pub const CLIENT_ID: &str = "fencepost";
 /// The backoff after a retriable error.
-pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// The default of `--timeout`.
+pub const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The default timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Returned while the coordinator loads its state.
 const COORDINATOR_LOAD_IN_PROGRESS: i16 = 14;
@@ -45,13 +49,13 @@ const COORDINATOR_ERRORS: [i16; 3] = [COORDINATOR_LOAD_IN_PROGRESS, 15, 16];
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 
 /// Whether Kafka defines this error code as retriable.
-pub(crate) fn is_retriable(code: i16) -> bool {
+pub fn is_retriable(code: i16) -> bool {
     ResponseError::try_from_code(code).is_some_and(|error| error.is_retriable())
 }
 
 /// A coordinator key, as in FindCoordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CoordinatorKey<'a> {
+pub enum CoordinatorKey<'a> {
     /// A consumer group.
     Group(&'a str),
     /// A transactional id.
@@ -88,44 +92,30 @@ impl fmt::Display for CoordinatorKey<'_> {
 }
 
 /// Which cluster, and how long to wait for it.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct Connect {
-    /// Comma-separated list of brokers; the first to respond is used [default: bootstrap.servers of
-    /// --command-config, or 127.0.0.1:9092]
-    #[arg(short = 'b', long, global = true, value_name = "HOST:PORT")]
-    bootstrap_server: Option<String>,
-    /// Java or librdkafka properties file with TLS and SASL settings
-    #[arg(long, global = true, value_name = "FILE", value_parser = Security::read)]
-    command_config: Option<Security>,
-    /// Time to wait for a response, in milliseconds [default: 10000]
-    #[arg(long, global = true, value_name = "MS")]
-    timeout: Option<u64>,
+#[derive(Debug, Clone)]
+pub struct Connect {
+    /// A comma-separated list of brokers. The default is `bootstrap.servers` of `security`, or
+    /// 127.0.0.1:9092.
+    pub bootstrap: Option<String>,
+    pub security: Option<Security>,
+    /// The timeout of one request.
+    pub timeout: Option<Duration>,
 }
 
 impl Connect {
     /// Options for connecting to `address`, with a timeout in milliseconds.
-    pub(crate) fn to(address: &str, security: Option<&Security>, timeout: u64) -> Self {
+    pub fn to(address: &str, security: Option<&Security>, timeout: u64) -> Self {
         Self {
-            bootstrap_server: Some(address.to_owned()),
-            command_config: security.cloned(),
-            timeout: Some(timeout),
+            bootstrap: Some(address.to_owned()),
+            security: security.cloned(),
+            timeout: Some(Duration::from_millis(timeout)),
         }
-    }
-
-    /// Whether `-b` or `--command-config` is given.
-    pub(crate) fn names_cluster(&self) -> bool {
-        self.bootstrap_server.is_some() || self.command_config.is_some()
-    }
-
-    /// `--timeout`, if it is given.
-    pub(crate) fn timeout(&self) -> Option<Duration> {
-        self.timeout.map(Duration::from_millis)
     }
 }
 
 /// Connections to the brokers of one cluster.
 #[derive(Debug)]
-pub(crate) struct Client {
+pub struct Client {
     bootstrap: Vec<String>,
     security: Security,
     timeout: Duration,
@@ -135,23 +125,20 @@ pub(crate) struct Client {
 
 impl Client {
     /// A client that has not connected yet. Must be called on a tokio runtime.
-    pub(crate) fn new(connect: &Connect) -> Self {
-        let security = connect.command_config.clone().unwrap_or_default();
-        let listed = connect
-            .bootstrap_server
-            .as_ref()
-            .or(security.bootstrap.as_ref());
+    pub fn new(connect: &Connect) -> Self {
+        let security = connect.security.clone().unwrap_or_default();
+        let listed = connect.bootstrap.as_ref().or(security.bootstrap.as_ref());
         Self {
             bootstrap: split_addresses(listed.map_or("127.0.0.1:9092", String::as_str)),
             security,
-            timeout: connect.timeout().unwrap_or(TIMEOUT),
+            timeout: connect.timeout.unwrap_or(TIMEOUT),
             clock: Env::real().clock,
             connections: BTreeMap::new(),
         }
     }
 
     /// Another client of the same cluster, with its own connections.
-    pub(crate) fn fork(&self) -> Self {
+    pub fn fork(&self) -> Self {
         Self {
             bootstrap: self.bootstrap.clone(),
             security: self.security.clone(),
@@ -162,12 +149,12 @@ impl Client {
     }
 
     /// The `bootstrap.servers` of a client config file.
-    pub(crate) fn addresses(security: &Security) -> Vec<String> {
+    pub fn addresses(security: &Security) -> Vec<String> {
         split_addresses(security.bootstrap.as_deref().unwrap_or_default())
     }
 
     /// Adds brokers to the bootstrap list, so that the client outlives those it started with.
-    pub(crate) fn add_bootstrap<'a>(&mut self, brokers: impl IntoIterator<Item = &'a String>) {
+    pub fn add_bootstrap<'a>(&mut self, brokers: impl IntoIterator<Item = &'a String>) {
         for broker in brokers {
             if !self.bootstrap.contains(broker) {
                 self.bootstrap.push(broker.clone());
@@ -177,21 +164,21 @@ impl Client {
 
     /// Sends a request to the broker at `address` (or a bootstrap broker, for `None`). `build`
     /// creates the request for the negotiated version.
-    pub(crate) async fn call<R: Request>(
+    pub async fn call<R: Request>(
         &mut self,
         address: Option<&str>,
         build: impl FnOnce(i16) -> R,
-    ) -> Result<R::Response, Failure> {
+    ) -> Result<R::Response, ClientError> {
         self.call_upto(address, i16::MAX, build).await
     }
 
     /// Like [`Self::call`], but limits the version to `max`.
-    pub(crate) async fn call_upto<R: Request>(
+    pub async fn call_upto<R: Request>(
         &mut self,
         address: Option<&str>,
         max: i16,
         build: impl FnOnce(i16) -> R,
-    ) -> Result<R::Response, Failure> {
+    ) -> Result<R::Response, ClientError> {
         let address = match address {
             Some(address) => address.to_owned(),
             None => self.bootstrap().await?,
@@ -211,56 +198,56 @@ impl Client {
     }
 
     /// Sends a Metadata request.
-    pub(crate) async fn metadata(
+    pub async fn metadata(
         &mut self,
         build: impl FnOnce(i16) -> MetadataRequest,
-    ) -> Result<MetadataResponse, Failure> {
+    ) -> Result<MetadataResponse, ClientError> {
         self.call(None, build).await
     }
 
     /// The client's wall-clock time, in milliseconds since the Unix epoch.
-    pub(crate) fn now_ms(&self) -> i64 {
+    pub fn now_ms(&self) -> i64 {
         self.clock.wall_ms()
     }
 
     /// The client's monotonic time.
-    pub(crate) fn monotonic(&self) -> Duration {
+    pub fn monotonic(&self) -> Duration {
         self.clock.monotonic()
     }
 
     /// The timeout of one request.
-    pub(crate) fn timeout(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
     /// How long a request is retried. One that timed out still gets another attempt, because its
     /// broker may have been replaced.
-    pub(crate) fn retry_timeout(&self) -> Duration {
+    pub fn retry_timeout(&self) -> Duration {
         self.timeout * 3 / 2
     }
 
     /// The timeout as a request carries it, in milliseconds.
-    pub(crate) fn timeout_ms(&self) -> i32 {
+    pub fn timeout_ms(&self) -> i32 {
         i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
     /// Sleeps before a retry.
-    pub(crate) async fn sleep(&self, time: Duration) {
+    pub async fn sleep(&self, time: Duration) {
         self.clock.sleep(time).await;
     }
 
     /// Connects to the broker at `address` and returns its supported versions, by API key.
-    pub(crate) async fn versions(
+    pub async fn versions(
         &mut self,
         address: &str,
-    ) -> Result<BTreeMap<i16, (i16, i16)>, Failure> {
+    ) -> Result<BTreeMap<i16, (i16, i16)>, ClientError> {
         let (clock, timeout) = (Arc::clone(&self.clock), self.timeout);
         let connected = async { Ok(self.connection(address).await?.versions.clone()) };
         with_timeout(&clock, timeout, address, connected).await
     }
 
     /// The address of every broker, by node ID.
-    pub(crate) async fn brokers(&mut self) -> Result<BTreeMap<i32, String>, Failure> {
+    pub async fn brokers(&mut self) -> Result<BTreeMap<i32, String>, ClientError> {
         let metadata = self
             .metadata(|_| MetadataRequest::default().with_topics(Some(Vec::new())))
             .await?;
@@ -273,10 +260,10 @@ impl Client {
 
     /// The node ID and address of a coordinator. Retries while there is none, because Kafka creates
     /// the coordinator's internal topic on first use.
-    pub(crate) async fn coordinator(
+    pub async fn coordinator(
         &mut self,
         key: CoordinatorKey<'_>,
-    ) -> Result<(i32, String), Failure> {
+    ) -> Result<(i32, String), ClientError> {
         let deadline = self.monotonic() + self.timeout;
         loop {
             let (code, node, address) = self.find_coordinator(key).await?;
@@ -291,7 +278,7 @@ impl Client {
     async fn find_coordinator(
         &mut self,
         key: CoordinatorKey<'_>,
-    ) -> Result<(i16, i32, String), Failure> {
+    ) -> Result<(i16, i32, String), ClientError> {
         let response = self
             .call(None, |version| {
                 let request = FindCoordinatorRequest::default();
@@ -321,23 +308,23 @@ impl Client {
 
     /// Sends a request to a coordinator. Retries while the error that `code` extracts means that
     /// the coordinator is moving or loading, or that a transaction is still completing.
-    pub(crate) async fn call_coordinator<R: Request>(
+    pub async fn call_coordinator<R: Request>(
         &mut self,
         key: CoordinatorKey<'_>,
         build: impl Fn(i16) -> R,
         code: impl Fn(&R::Response) -> i16,
-    ) -> Result<R::Response, Failure> {
+    ) -> Result<R::Response, ClientError> {
         self.call_coordinator_upto(key, i16::MAX, build, code).await
     }
 
     /// Like [`Self::call_coordinator`], but limits the version to `max`.
-    pub(crate) async fn call_coordinator_upto<R: Request>(
+    pub async fn call_coordinator_upto<R: Request>(
         &mut self,
         key: CoordinatorKey<'_>,
         max: i16,
         build: impl Fn(i16) -> R,
         code: impl Fn(&R::Response) -> i16,
-    ) -> Result<R::Response, Failure> {
+    ) -> Result<R::Response, ClientError> {
         let (clock, timeout) = (Arc::clone(&self.clock), self.timeout);
         let retry_loop = async {
             loop {
@@ -355,12 +342,12 @@ impl Client {
 
     /// Sends a request to a broker, and retries while `code` extracts `COORDINATOR_LOAD_IN_PROGRESS
     /// (14)`.
-    pub(crate) async fn call_when_loaded<R: Request>(
+    pub async fn call_when_loaded<R: Request>(
         &mut self,
         address: &str,
         mut build: impl FnMut(i16) -> R,
         code: impl Fn(&R::Response) -> i16,
-    ) -> Result<R::Response, Failure> {
+    ) -> Result<R::Response, ClientError> {
         let deadline = self.monotonic() + self.timeout;
         loop {
             let response = self.call(Some(address), &mut build).await?;
@@ -373,7 +360,7 @@ impl Client {
 
     /// A bootstrap broker: one that is connected, else the first to respond. They are tried
     /// concurrently, because one that is down may not reject the connection.
-    async fn bootstrap(&mut self) -> Result<String, Failure> {
+    async fn bootstrap(&mut self) -> Result<String, ClientError> {
         let listed = &self.bootstrap;
         if let Some(address) = listed
             .iter()
@@ -382,7 +369,7 @@ impl Client {
             return Ok(address.clone());
         }
         if listed.is_empty() {
-            return Err(Failure::Usage(
+            return Err(ClientError::Usage(
                 "--bootstrap-server must list at least one HOST:PORT".to_owned(),
             ));
         }
@@ -399,13 +386,13 @@ impl Client {
         Ok(address)
     }
 
-    async fn connection(&mut self, address: &str) -> Result<&mut Connection, Failure> {
+    async fn connection(&mut self, address: &str) -> Result<&mut Connection, ClientError> {
         if !self.connections.contains_key(address) {
             let connection = Connection::open(address, &self.security).await?;
             self.connections.insert(address.to_owned(), connection);
         }
         let found = self.connections.get_mut(address);
-        found.ok_or_else(|| Failure::Unreachable(format!("{address}: not connected")))
+        found.ok_or_else(|| ClientError::Unreachable(format!("{address}: not connected")))
     }
 }
 
@@ -420,13 +407,13 @@ async fn with_timeout<T>(
     clock: &Arc<dyn Clock>,
     timeout: Duration,
     what: &str,
-    response: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
+    response: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, ClientError> {
     let timer = clock.sleep(timeout);
     tokio::select! {
         biased;
         // Boxed, because some responses are large.
         response = Box::pin(response) => response,
-        () = timer => Err(Failure::TimedOut(format!("{what}: no response within {timeout:?}"))),
+        () = timer => Err(ClientError::TimedOut(format!("{what}: no response within {timeout:?}"))),
     }
 }

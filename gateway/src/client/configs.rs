@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use gateway::import::{PROMOTED_CONFIG, SOURCE_CONFIG};
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use serde::Serialize;
 
 use super::Client;
+use super::error::{ClientError, check_with_message};
 use super::topics::str_bytes;
-use crate::output::{Failure, check_with_message};
+use crate::protocol::import::{PROMOTED_CONFIG, SOURCE_CONFIG};
 
 /// The resource types of topics, brokers and groups.
-pub(crate) const TOPIC_RESOURCE: i8 = 2;
+pub const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 const GROUP_RESOURCE: i8 = 32;
 /// The source of a config that was set on a group.
@@ -22,11 +22,11 @@ const DYNAMIC_GROUP_CONFIG: i8 = 8;
 const RESOURCES_PER_REQUEST: usize = 500;
 
 /// The configs of one resource, by key.
-pub(crate) type ConfigMap = BTreeMap<String, Config>;
+pub type ConfigMap = BTreeMap<String, Config>;
 
 /// Kafka's config source: where a value comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
-pub(crate) enum Source {
+pub enum Source {
     #[serde(rename = "DYNAMIC_TOPIC_CONFIG")]
     Topic,
     #[serde(rename = "DYNAMIC_BROKER_CONFIG")]
@@ -54,7 +54,7 @@ impl Source {
         }
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Topic => "DYNAMIC_TOPIC_CONFIG",
             Self::Broker => "DYNAMIC_BROKER_CONFIG",
@@ -69,37 +69,37 @@ impl Source {
 /// A config of a topic.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Config {
-    pub(crate) topic: String,
-    pub(crate) key: String,
+pub struct Config {
+    pub topic: String,
+    pub key: String,
     /// `None` for a sensitive config.
-    pub(crate) value: Option<String>,
-    pub(crate) source: Source,
-    pub(crate) read_only: bool,
-    pub(crate) documentation: Option<String>,
+    pub value: Option<String>,
+    pub source: Source,
+    pub read_only: bool,
+    pub documentation: Option<String>,
 }
 
 /// The value of one config.
-pub(crate) fn value<'a>(configs: &'a ConfigMap, key: &str) -> Option<&'a str> {
+pub fn value<'a>(configs: &'a ConfigMap, key: &str) -> Option<&'a str> {
     configs.get(key)?.value.as_deref()
 }
 
 /// Whether these are the configs of a mirror that has not been promoted.
-pub(crate) fn is_mirror(configs: &ConfigMap) -> bool {
+pub fn is_mirror(configs: &ConfigMap) -> bool {
     configs.contains_key(SOURCE_CONFIG) && !configs.contains_key(PROMOTED_CONFIG)
 }
 
 /// Whether these are the configs of a compacted topic.
-pub(crate) fn is_compacted(configs: &ConfigMap) -> bool {
+pub fn is_compacted(configs: &ConfigMap) -> bool {
     value(configs, "cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Every config of `topics`, in order of topics as given and of keys.
-pub(crate) async fn list_for_topics(
+pub async fn list_for_topics(
     client: &mut Client,
     topics: &[String],
     documented: bool,
-) -> Result<Vec<Config>, Failure> {
+) -> Result<Vec<Config>, ClientError> {
     let mut rows = Vec::new();
     for (_, configs) in describe(client, None, topics, documented).await? {
         rows.extend(configs?.into_values());
@@ -108,11 +108,12 @@ pub(crate) async fn list_for_topics(
 }
 
 /// The configs of each topic, or why they cannot be read.
-pub(crate) async fn by_topic(
+pub async fn by_topic(
     client: &mut Client,
     topics: &[String],
-) -> Result<BTreeMap<String, Result<ConfigMap, Failure>>, Failure> {
-    let omitted = |topic| Failure::Rejected(format!("the response omits the configs of {topic}"));
+) -> Result<BTreeMap<String, Result<ConfigMap, ClientError>>, ClientError> {
+    let omitted =
+        |topic| ClientError::Rejected(format!("the response omits the configs of {topic}"));
     let mut all: BTreeMap<_, _> = topics
         .iter()
         .map(|it| (it.clone(), Err(omitted(it))))
@@ -122,8 +123,8 @@ pub(crate) async fn by_topic(
 }
 
 /// The configs of one of the cluster's brokers.
-pub(crate) async fn for_any_broker(client: &mut Client) -> Result<ConfigMap, Failure> {
-    let none = || Failure::Rejected("the cluster describes no broker".to_owned());
+pub async fn for_any_broker(client: &mut Client) -> Result<ConfigMap, ClientError> {
+    let none = || ClientError::Rejected("the cluster describes no broker".to_owned());
     let mut outcome = Err(none());
     for (id, address) in client.brokers().await? {
         outcome = describe(client, Some(&address), &[id.to_string()], false).await;
@@ -135,10 +136,7 @@ pub(crate) async fn for_any_broker(client: &mut Client) -> Result<ConfigMap, Fai
 }
 
 /// The configs that were set on a group, as `KEY=VALUE`.
-pub(crate) async fn group_overrides(
-    client: &mut Client,
-    group: &str,
-) -> Result<Vec<String>, Failure> {
+pub async fn group_overrides(client: &mut Client, group: &str) -> Result<Vec<String>, ClientError> {
     let resource = DescribeConfigsResource::default().with_resource_type(GROUP_RESOURCE);
     let resource = resource
         .with_resource_name(str_bytes(group))
@@ -163,7 +161,7 @@ async fn describe(
     broker: Option<&str>,
     names: &[String],
     documented: bool,
-) -> Result<Vec<(String, Result<ConfigMap, Failure>)>, Failure> {
+) -> Result<Vec<(String, Result<ConfigMap, ClientError>)>, ClientError> {
     let (kind, kind_name) =
         broker.map_or((TOPIC_RESOURCE, "topic"), |_| (BROKER_RESOURCE, "broker"));
     let mut all = Vec::new();

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use gateway::config::keystore::{Passwords, Store};
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::SingleCertAndKey;
@@ -13,7 +12,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::Properties;
-use crate::output::Failure;
+use crate::client::error::ClientError;
+use crate::config::keystore::{Passwords, Store};
 
 /// The keys of Java's stores: a file, and the text that may replace it. librdkafka's keys follow.
 const KEYSTORE: [&[&str]; 2] = [
@@ -80,10 +80,10 @@ impl Tls {
         &self,
         address: &str,
         stream: TcpStream,
-    ) -> Result<TlsStream<TcpStream>, Failure> {
+    ) -> Result<TlsStream<TcpStream>, ClientError> {
         let failed = |why: String| {
             let advice = advice(&why);
-            Failure::Unreachable(format!(
+            ClientError::Unreachable(format!(
                 "TLS handshake with {address} failed: {why}{advice}"
             ))
         };

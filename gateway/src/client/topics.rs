@@ -8,46 +8,46 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::Client;
-use crate::output::{Failure, check};
+use super::error::{ClientError, check};
 
 /// Topic and partition.
-pub(crate) type PartitionId = (String, i32);
+pub type PartitionId = (String, i32);
 
 /// The leader and replicas of a partition.
 #[derive(Debug, Clone)]
-pub(crate) struct PartitionMetadata {
+pub struct PartitionMetadata {
     /// Node ID of the leader; negative if there is none.
-    pub(crate) leader: i32,
+    pub leader: i32,
     /// The leader epoch; negative if it is unknown.
-    pub(crate) leader_epoch: i32,
+    pub leader_epoch: i32,
     /// Node IDs of the replicas.
-    pub(crate) replicas: Vec<i32>,
+    pub replicas: Vec<i32>,
     /// Node IDs of the in-sync replicas.
-    pub(crate) in_sync: Vec<i32>,
+    pub in_sync: Vec<i32>,
 }
 
 /// Topic-level metadata.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct TopicMetadata {
+pub struct TopicMetadata {
     /// Kafka's error code; 0 for none.
-    pub(crate) code: i16,
+    pub code: i16,
     /// The topic ID; zero if the cluster has no topic IDs.
-    pub(crate) id: Uuid,
+    pub id: Uuid,
     /// Whether it is an internal topic.
-    pub(crate) is_internal: bool,
+    pub is_internal: bool,
 }
 
 /// Brokers and partitions.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     /// The cluster id; empty if it has none.
-    pub(crate) id: String,
+    pub id: String,
     /// Broker addresses by node ID.
-    pub(crate) brokers: BTreeMap<i32, String>,
+    pub brokers: BTreeMap<i32, String>,
     /// The requested topics.
-    pub(crate) topics: BTreeMap<String, TopicMetadata>,
+    pub topics: BTreeMap<String, TopicMetadata>,
     /// Their partitions.
-    pub(crate) partitions: BTreeMap<PartitionId, PartitionMetadata>,
+    pub partitions: BTreeMap<PartitionId, PartitionMetadata>,
 }
 
 impl Cluster {
@@ -55,10 +55,10 @@ impl Cluster {
     ///
     /// # Errors
     /// If the request fails, or a topic has an error code, for example because it does not exist.
-    pub(crate) async fn load_checked(
+    pub async fn load_checked(
         client: &mut Client,
         topics: Option<&[String]>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, ClientError> {
         let cluster = Self::load(client, topics, false).await?;
         for (name, topic) in &cluster.topics {
             check(topic.code, || format!("topic {name}"))?;
@@ -68,11 +68,11 @@ impl Cluster {
 
     /// Like [`Self::load_checked`], but does not fail on topic errors. `create` allows automatic
     /// topic creation.
-    pub(crate) async fn load(
+    pub async fn load(
         client: &mut Client,
         topics: Option<&[String]>,
         create: bool,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, ClientError> {
         let requested = topics.map(|topics| {
             let requested = topics.iter().map(|topic| {
                 MetadataRequestTopic::default().with_name(Some(TopicName(str_bytes(topic))))
@@ -126,7 +126,7 @@ impl Cluster {
     }
 
     /// The partitions of a topic, in order.
-    pub(crate) fn partitions_of<'a>(
+    pub fn partitions_of<'a>(
         &'a self,
         topic: &'a str,
     ) -> impl Iterator<Item = (&'a PartitionId, &'a PartitionMetadata)> {
@@ -135,19 +135,19 @@ impl Cluster {
     }
 
     /// The id of a topic; zero if it has none or does not exist.
-    pub(crate) fn topic_id(&self, topic: &str) -> Uuid {
+    pub fn topic_id(&self, topic: &str) -> Uuid {
         self.topics
             .get(topic)
             .map_or_else(Uuid::nil, |topic| topic.id)
     }
 
     /// The leader epoch of a partition; -1 if it is unknown.
-    pub(crate) fn leader_epoch(&self, tp: &PartitionId) -> i32 {
+    pub fn leader_epoch(&self, tp: &PartitionId) -> i32 {
         self.partitions.get(tp).map_or(-1, |info| info.leader_epoch)
     }
 
     /// All partitions of these topics.
-    pub(crate) fn partition_ids<'a>(
+    pub fn partition_ids<'a>(
         &'a self,
         topics: impl IntoIterator<Item = &'a String>,
     ) -> Vec<PartitionId> {
@@ -158,13 +158,13 @@ impl Cluster {
     }
 
     /// Address of a broker.
-    pub(crate) fn broker(&self, id: i32) -> Result<&str, Failure> {
+    pub fn broker(&self, id: i32) -> Result<&str, ClientError> {
         let address = self.brokers.get(&id).map(String::as_str);
-        address.ok_or_else(|| Failure::Rejected(format!("broker {id} is not in the cluster")))
+        address.ok_or_else(|| ClientError::Rejected(format!("broker {id} is not in the cluster")))
     }
 
     /// Addresses of the leaders; partitions without one are omitted.
-    pub(crate) fn leaders(&self) -> BTreeMap<PartitionId, String> {
+    pub fn leaders(&self) -> BTreeMap<PartitionId, String> {
         let leaders = self.partitions.iter().filter_map(|(tp, info)| {
             let address = self.brokers.get(&info.leader)?;
             Some((tp.clone(), address.clone()))
@@ -173,28 +173,28 @@ impl Cluster {
     }
 
     /// Address of the leader of a partition.
-    pub(crate) fn leader(&self, tp: &PartitionId) -> Result<&str, Failure> {
+    pub fn leader(&self, tp: &PartitionId) -> Result<&str, ClientError> {
         let (topic, partition) = tp;
         let info = self.partitions.get(tp);
         let info = info.ok_or_else(|| match self.partitions_of(topic).last() {
-            Some(((_, last), _)) => Failure::Rejected(format!(
+            Some(((_, last), _)) => ClientError::Rejected(format!(
                 "topic {topic} has no partition {partition}; its partitions are 0 to {last}"
             )),
-            None => Failure::Rejected(format!("topic {topic} has no partition {partition}")),
+            None => ClientError::Rejected(format!("topic {topic} has no partition {partition}")),
         })?;
         let address = self.brokers.get(&info.leader).map(String::as_str);
-        address.ok_or_else(|| Failure::Rejected(format!("{topic}-{partition} has no leader")))
+        address.ok_or_else(|| ClientError::Rejected(format!("{topic}-{partition} has no leader")))
     }
 }
 
 /// The failure for a response that has no result for a partition.
-pub(crate) fn omitted_error((topic, partition): &PartitionId) -> Failure {
-    Failure::Rejected(format!(
+pub fn omitted_error((topic, partition): &PartitionId) -> ClientError {
+    ClientError::Rejected(format!(
         "the response has no result for {topic}-{partition}"
     ))
 }
 
 /// Converts a string to the protocol's string type.
-pub(crate) fn str_bytes(value: &str) -> StrBytes {
+pub fn str_bytes(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
 }

@@ -14,10 +14,10 @@ use kafka_protocol::messages::{FetchRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
+use super::error::{ClientError, check, check_with_message};
 use super::list_offsets::{self, EARLIEST, Isolation, LATEST};
 use super::topics::{Cluster, PartitionId, str_bytes};
 use super::{Client, Connect, RETRY_BACKOFF, is_retriable};
-use crate::output::{Failure, check, check_with_message};
 
 /// Bytes of a Fetch response, unless its first batch is larger.
 const FETCH_LEN: i32 = 4 << 20;
@@ -26,55 +26,55 @@ const POLL_WAIT_MS: i32 = 100;
 /// From this version on, Produce and Fetch name topics by id.
 const TOPIC_ID_VERSION: i16 = 13;
 /// The error code that callers handle themselves.
-pub(crate) const OFFSET_OUT_OF_RANGE: i16 = 1;
+pub const OFFSET_OUT_OF_RANGE: i16 = 1;
 const UNKNOWN_TOPIC: i16 = 3;
 const LEADER_NOT_AVAILABLE: i16 = 5;
 const OFFSET_NOT_AVAILABLE: i16 = 78;
 
 /// An outcome for each partition.
-pub(crate) type PerPartition<T> = BTreeMap<PartitionId, Result<T, Failure>>;
+pub type PerPartition<T> = BTreeMap<PartitionId, Result<T, ClientError>>;
 /// A partition's error code, error message and result.
 type Reply<T> = (PartitionId, i16, Option<StrBytes>, T);
 
 /// The offsets that delimit a partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Bounds {
-    pub(crate) start: i64,
+pub struct Bounds {
+    pub start: i64,
     /// The last stable offset.
-    pub(crate) stable: i64,
+    pub stable: i64,
     /// The high watermark.
-    pub(crate) end: i64,
+    pub end: i64,
 }
 
 /// What a Fetch returned for one partition.
 #[derive(Debug)]
-pub(crate) struct Fetched {
-    pub(crate) data: PartitionData,
+pub struct Fetched {
+    pub data: PartitionData,
     /// The topic id and leader epoch that were read.
-    pub(crate) topic_id: Uuid,
-    pub(crate) leader_epoch: i32,
-    pub(crate) is_throttled: bool,
+    pub topic_id: Uuid,
+    pub leader_epoch: i32,
+    pub is_throttled: bool,
 }
 
 impl Fetched {
     /// Whether it has no records, although there was no error and no throttling. Records may still
     /// exist: a broker also responds this way when tiered storage is slow, even for the other
     /// partitions of the request.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         let records = self.data.records.as_ref();
         !self.is_throttled && self.data.error_code == 0 && records.is_none_or(Bytes::is_empty)
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Remote {
-    pub(crate) client: Client,
+pub struct Remote {
+    pub client: Client,
     /// All topics. Reading them never creates one.
-    pub(crate) cluster: Rc<Cluster>,
+    pub cluster: Rc<Cluster>,
 }
 
 impl Remote {
-    pub(crate) async fn open(connect: &Connect) -> Result<Self, Failure> {
+    pub async fn open(connect: &Connect) -> Result<Self, ClientError> {
         let mut remote = Self {
             client: Client::new(connect),
             cluster: Rc::default(),
@@ -83,29 +83,29 @@ impl Remote {
     }
 
     /// Another client of the same cluster, with its own connections.
-    pub(crate) fn fork(&self) -> Self {
+    pub fn fork(&self) -> Self {
         Self {
             client: self.client.fork(),
             cluster: Rc::clone(&self.cluster),
         }
     }
 
-    async fn refresh_once(&mut self) -> Result<(), Failure> {
+    async fn refresh_once(&mut self) -> Result<(), ClientError> {
         let cluster = Cluster::load(&mut self.client, None, false).await?;
         self.adopt(cluster)
     }
 
-    pub(crate) async fn refresh(&mut self) -> Result<(), Failure> {
+    pub async fn refresh(&mut self) -> Result<(), ClientError> {
         let cluster = self
             .with_retries(async |client| Cluster::load(client, None, false).await)
             .await?;
         self.adopt(cluster)
     }
 
-    fn adopt(&mut self, cluster: Cluster) -> Result<(), Failure> {
+    fn adopt(&mut self, cluster: Cluster) -> Result<(), ClientError> {
         let (old, new) = (&self.cluster.id, &cluster.id);
         if !old.is_empty() && old != new {
-            return Err(Failure::Rejected(format!(
+            return Err(ClientError::Rejected(format!(
                 "cluster {old} was replaced by cluster {new}"
             )));
         }
@@ -115,15 +115,15 @@ impl Remote {
     }
 
     /// The retry deadline. It allows another attempt after a request has timed out.
-    pub(crate) fn deadline(&self) -> Duration {
+    pub fn deadline(&self) -> Duration {
         self.client.monotonic() + self.client.timeout() * 3 / 2
     }
 
     /// Retries `ask` while it loses its connection.
-    pub(crate) async fn with_retries<T>(
+    pub async fn with_retries<T>(
         &mut self,
-        send: impl AsyncFn(&mut Client) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        send: impl AsyncFn(&mut Client) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
         let deadline = self.deadline();
         loop {
             match Box::pin(send(&mut self.client)).await {
@@ -146,7 +146,7 @@ impl Remote {
             &Cluster,
             &str,
             &[&PartitionId],
-        ) -> Result<Vec<Reply<T>>, Failure>,
+        ) -> Result<Vec<Reply<T>>, ClientError>,
     ) -> PerPartition<T> {
         let (mut outcomes, deadline) = (PerPartition::new(), self.deadline());
         loop {
@@ -206,7 +206,7 @@ impl Remote {
 
     /// The log start offset, last stable offset and high watermark, or a failure, for every
     /// partition.
-    pub(crate) async fn bounds<'a>(
+    pub async fn bounds<'a>(
         &mut self,
         tps: impl IntoIterator<Item = &'a PartitionId>,
     ) -> PerPartition<Bounds> {
@@ -255,7 +255,7 @@ impl Remote {
     }
 
     /// Fetches from these offsets, which may be at the end of their logs.
-    pub(crate) async fn fetch(
+    pub async fn fetch(
         &mut self,
         wanted: &BTreeMap<PartitionId, i64>,
         isolation: Isolation,
@@ -265,7 +265,7 @@ impl Remote {
 
     /// Fetches from offsets below the end of their logs. The wait is long, because Kafka 3.6 and
     /// 3.7 cancel a read from tiered storage after it.
-    pub(crate) async fn fetch_stored(
+    pub async fn fetch_stored(
         &mut self,
         wanted: &BTreeMap<PartitionId, i64>,
         isolation: Isolation,
@@ -275,12 +275,12 @@ impl Remote {
     }
 
     /// Fetches stored records of one partition; `None` if the response omits it.
-    pub(crate) async fn fetch_one(
+    pub async fn fetch_one(
         &mut self,
         tp: &PartitionId,
         offset: i64,
         isolation: Isolation,
-    ) -> Result<Option<Fetched>, Failure> {
+    ) -> Result<Option<Fetched>, ClientError> {
         let wanted = BTreeMap::from([(tp.clone(), offset)]);
         let mut fetched = Box::pin(self.fetch_stored(&wanted, isolation)).await;
         fetched.remove(tp).transpose()
@@ -349,7 +349,7 @@ impl Remote {
     }
 
     /// Sends a Produce request to each leader. It may be applied more than once.
-    pub(crate) async fn produce(
+    pub async fn produce(
         &mut self,
         acks: i16,
         data: &BTreeMap<PartitionId, PartitionProduceData>,
@@ -395,7 +395,7 @@ impl Remote {
 }
 
 /// All outcomes, or the first failure.
-pub(crate) fn all<T>(each: PerPartition<T>) -> Result<BTreeMap<PartitionId, T>, Failure> {
+pub fn all<T>(each: PerPartition<T>) -> Result<BTreeMap<PartitionId, T>, ClientError> {
     each.into_iter()
         .map(|(tp, outcome)| Ok((tp, outcome?)))
         .collect()

@@ -11,29 +11,29 @@ use twox_hash::XxHash3_128;
 
 use super::RETRY_BACKOFF;
 use super::batches::{self, TxnStatus, TxnTracker};
+use super::error::{ClientError, check};
 use super::list_offsets::Isolation;
 use super::remote::Remote;
 use super::topics::PartitionId;
-use crate::output::{Failure, check};
 
 /// The advice for a broker that returns no records below the end of a log.
-pub(crate) const SLOW_STORAGE_HINT: &str =
+pub const SLOW_STORAGE_HINT: &str =
     "if tiered storage is slow, raise --timeout and the broker's remote.fetch.max.wait.ms";
 
 /// A record. Its bytes are shared with its batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Entry {
-    pub(crate) offset: i64,
-    pub(crate) timestamp: i64,
-    pub(crate) key: Option<Bytes>,
-    pub(crate) value: Option<Bytes>,
+pub struct Entry {
+    pub offset: i64,
+    pub timestamp: i64,
+    pub key: Option<Bytes>,
+    pub value: Option<Bytes>,
     /// A hash of the headers, in their order.
-    pub(crate) headers: u128,
-    pub(crate) is_aborted: bool,
+    pub headers: u128,
+    pub is_aborted: bool,
 }
 
 /// A hash of several fields that distinguishes null from empty.
-pub(crate) fn hash<'a>(fields: impl IntoIterator<Item = Option<&'a [u8]>>) -> u128 {
+pub fn hash<'a>(fields: impl IntoIterator<Item = Option<&'a [u8]>>) -> u128 {
     fields.into_iter().fold(0, |before: u128, field| {
         let both = [before, field.map_or(0, XxHash3_128::oneshot)].map(u128::to_le_bytes);
         XxHash3_128::oneshot(both.as_flattened())
@@ -41,7 +41,7 @@ pub(crate) fn hash<'a>(fields: impl IntoIterator<Item = Option<&'a [u8]>>) -> u1
 }
 
 #[derive(Debug)]
-pub(crate) struct Cursor<'a> {
+pub struct Cursor<'a> {
     remote: &'a mut Remote,
     partition: &'a PartitionId,
     /// Its end must not exceed the last stable offset.
@@ -55,7 +55,7 @@ pub(crate) struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    pub(crate) fn new(
+    pub fn new(
         remote: &'a mut Remote,
         partition: &'a PartitionId,
         range: Range<i64>,
@@ -73,7 +73,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// The next record, even if it was aborted.
-    pub(crate) async fn next(&mut self) -> Result<Option<Entry>, Failure> {
+    pub async fn next(&mut self) -> Result<Option<Entry>, ClientError> {
         while self.entries.is_empty() {
             self.fetch().await?;
             let Some((header, bytes, is_aborted)) = self.batches.pop_front() else {
@@ -88,14 +88,14 @@ impl<'a> Cursor<'a> {
     }
 
     /// Makes a record the next one again.
-    pub(crate) fn put_back(&mut self, entry: Option<Entry>) {
+    pub fn put_back(&mut self, entry: Option<Entry>) {
         if let Some(entry) = entry {
             self.entries.push_front(entry);
         }
     }
 
     /// The next record that a `read_committed` consumer sees.
-    pub(crate) async fn next_committed(&mut self) -> Result<Option<Entry>, Failure> {
+    pub async fn next_committed(&mut self) -> Result<Option<Entry>, ClientError> {
         loop {
             match self.next().await? {
                 Some(entry) if entry.is_aborted => {}
@@ -105,7 +105,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// How many records a `read_committed` consumer sees in the rest of the range.
-    pub(crate) async fn count(mut self) -> Result<u64, Failure> {
+    pub async fn count(mut self) -> Result<u64, ClientError> {
         let mut count = 0;
         while self.next_committed().await?.is_some() {
             count += 1;
@@ -115,10 +115,7 @@ impl<'a> Cursor<'a> {
 
     /// Skips the next batch of both cursors, without decoding it, if it has the same offsets, bytes
     /// and outcome. Returns how many committed records it has.
-    pub(crate) async fn skip_same(
-        &mut self,
-        other: &mut Cursor<'_>,
-    ) -> Result<Option<u64>, Failure> {
+    pub async fn skip_same(&mut self, other: &mut Cursor<'_>) -> Result<Option<u64>, ClientError> {
         if !self.entries.is_empty() || !other.entries.is_empty() {
             return Ok(None);
         }
@@ -147,14 +144,14 @@ impl<'a> Cursor<'a> {
         Ok(Some(count.into()))
     }
 
-    fn failure(&self, why: &str) -> Failure {
-        Failure::Rejected(format!(
+    fn failure(&self, why: &str) -> ClientError {
+        ClientError::Rejected(format!(
             "failed to read {}-{}: {why}",
             self.partition.0, self.partition.1
         ))
     }
 
-    fn stalled(&self) -> Failure {
+    fn stalled(&self) -> ClientError {
         let (next, end) = (self.next, self.range.end);
         let compacted = if self.is_compacted {
             "; if compaction removed the last records, write one more to the partition"
@@ -168,7 +165,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Fetches until there is a batch, or a batch shows that the range has ended.
-    async fn fetch(&mut self) -> Result<(), Failure> {
+    async fn fetch(&mut self) -> Result<(), ClientError> {
         let mut since = None;
         while self.batches.is_empty() && self.next < self.range.end {
             let client = &self.remote.client;

@@ -9,39 +9,43 @@ use store_adapter::records::Records;
 const ATTRIBUTE_TRANSACTIONAL: i16 = 0x10;
 
 /// Name and value of a header.
-pub(crate) type Header = (Vec<u8>, Option<Vec<u8>>);
+pub type Header = (Vec<u8>, Option<Vec<u8>>);
 
 /// Records accumulated for one batch.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct BatchBuilder {
+pub struct BatchBuilder {
     records: BytesMut,
     scratch: BytesMut,
     /// How many records there are.
-    pub(super) count: i32,
+    pub count: i32,
     /// Number of the first one in the input, from 1.
-    pub(super) first: u64,
+    pub first: u64,
     /// Number of the last one.
-    pub(super) last: u64,
+    pub last: u64,
     base_timestamp: i64,
     max_timestamp: i64,
 }
 
 /// The producer fields of a batch header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Producer {
-    pub(crate) id: ProducerId,
-    pub(crate) epoch: ProducerEpoch,
-    pub(crate) is_transactional: bool,
+pub struct Producer {
+    pub id: ProducerId,
+    pub epoch: ProducerEpoch,
+    pub is_transactional: bool,
 }
 
 impl BatchBuilder {
     /// Bytes of the records.
-    pub(super) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.records.len()
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
     /// Adds record `number` of the input.
-    pub(crate) fn push(
+    pub fn push(
         &mut self,
         number: u64,
         timestamp: i64,
@@ -72,7 +76,7 @@ impl BatchBuilder {
     }
 
     /// The batch as it is sent.
-    pub(crate) fn build(&self, producer: Producer, sequence: Sequence) -> Batch {
+    pub fn build(&self, producer: Producer, sequence: Sequence) -> Batch {
         let attributes = if producer.is_transactional {
             ATTRIBUTE_TRANSACTIONAL
         } else {
@@ -97,7 +101,7 @@ impl BatchBuilder {
     }
 
     /// Splits the records into two halves; `None` if there are fewer than two.
-    pub(super) fn halves(&self, producer: Producer) -> Option<(Self, Self)> {
+    pub fn halves(&self, producer: Producer) -> Option<(Self, Self)> {
         if self.count < 2 {
             return None;
         }
@@ -153,7 +157,7 @@ fn put_varint(out: &mut BytesMut, value: i64) {
 }
 
 /// The partition of a key, as in Kafka's Java producer: murmur2 with the sign bit cleared.
-pub(crate) fn partition_of(key: &[u8], partitions: u32) -> u32 {
+pub fn partition_of(key: &[u8], partitions: u32) -> u32 {
     (murmur2(key) & 0x7fff_ffff) % partitions.max(1)
 }
 

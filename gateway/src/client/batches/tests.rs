@@ -2,7 +2,7 @@ use bytes::BytesMut;
 use store_adapter::ids::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
 use super::*;
-use crate::commands::produce::batch::{BatchBuilder, Producer};
+use crate::client::batch_builder::{BatchBuilder, Producer};
 
 /// A batch of `count` records at `base`, in a transaction of `producer` if there is one.
 fn data(base: i64, count: u64, producer: Option<i64>) -> Bytes {

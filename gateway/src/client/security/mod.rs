@@ -6,10 +6,9 @@ mod tls;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use gateway::config::{parse_properties, read_text};
-
 use self::sasl::Sasl;
 pub(super) use self::tls::Tls;
+use crate::config::{parse_properties, read_text};
 
 /// Keys that only librdkafka has. Its files have no escapes, so a backslash is literal.
 const LIBRDKAFKA_KEYS: [&str; 8] = [
@@ -25,7 +24,7 @@ const LIBRDKAFKA_KEYS: [&str; 8] = [
 
 /// How to connect to a cluster. The default is plaintext without authentication.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Security {
+pub struct Security {
     pub(super) bootstrap: Option<String>,
     pub(super) tls: Option<Tls>,
     pub(super) sasl: Option<Sasl>,
@@ -33,19 +32,19 @@ pub(crate) struct Security {
 
 impl Security {
     /// The first of `bootstrap.servers`, without a protocol.
-    pub(crate) fn first_address(&self) -> Option<&str> {
+    pub fn first_address(&self) -> Option<&str> {
         let first = self.bootstrap.as_deref()?.split(',').next()?;
         first.trim().rsplit("://").next()
     }
 
     /// Reads the file, and the key and certificate files that it names. Keys that are not
     /// about TLS or SASL are ignored.
-    pub(crate) fn read(path: &str) -> Result<Self, String> {
+    pub fn read(path: &str) -> Result<Self, String> {
         let text = read_text(Path::new(path), 1).map_err(|error| error.to_string())?;
         Self::parse(&text)
     }
 
-    pub(crate) fn is_secured(&self) -> bool {
+    pub fn is_secured(&self) -> bool {
         self.tls.is_some() || self.sasl.is_some()
     }
 

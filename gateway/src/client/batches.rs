@@ -12,7 +12,7 @@ use store_adapter::records::{Record, Records};
 
 /// The outcome of a record's transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TxnStatus {
+pub enum TxnStatus {
     /// The record is not transactional.
     None,
     /// It was committed.
@@ -25,7 +25,7 @@ pub(crate) enum TxnStatus {
 
 impl TxnStatus {
     /// The name used in output.
-    pub(crate) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
             Self::Committed => "committed",
@@ -37,45 +37,45 @@ impl TxnStatus {
 
 /// A record as it is printed.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FetchedRecord<'a> {
+pub struct FetchedRecord<'a> {
     /// Its offset.
-    pub(crate) offset: i64,
+    pub offset: i64,
     /// The record.
-    pub(crate) record: Record<'a>,
+    pub record: Record<'a>,
     /// Whether the timestamp type is `LogAppendTime`.
-    pub(crate) is_append_time: bool,
+    pub is_append_time: bool,
     /// The producer ID, or -1.
-    pub(crate) producer_id: i64,
+    pub producer_id: i64,
     /// Epoch of the producer, or -1.
-    pub(crate) producer_epoch: i16,
+    pub producer_epoch: i16,
     /// Its sequence number, or -1.
-    pub(crate) sequence: i32,
+    pub sequence: i32,
     /// The outcome of its transaction.
-    pub(crate) txn_status: TxnStatus,
+    pub txn_status: TxnStatus,
     /// For a marker, whether it commits.
-    pub(crate) marker: Option<bool>,
+    pub marker: Option<bool>,
 }
 
 /// Selects the records to show.
 #[derive(Debug, Clone)]
-pub(crate) struct ReadOptions {
+pub struct ReadOptions {
     /// The first offset to show.
-    pub(crate) position: i64,
+    pub position: i64,
     /// The end offset, exclusive.
-    pub(crate) stop: i64,
+    pub stop: i64,
     /// The last stable offset.
-    pub(crate) last_stable_offset: i64,
+    pub last_stable_offset: i64,
     /// Aborted transactions: producer id and first offset, in order of offsets.
-    pub(crate) aborted: Vec<(i64, i64)>,
+    pub aborted: Vec<(i64, i64)>,
     /// Whether markers and records of aborted transactions are shown too.
-    pub(crate) shows_all: bool,
+    pub shows_all: bool,
 }
 
 /// Passes each selected record to `show` until it breaks. Returns the offset to resume from.
 ///
 /// # Errors
 /// If a batch cannot be decoded. The message includes its offset.
-pub(crate) fn read(
+pub fn read(
     mut rest: Bytes,
     options: &ReadOptions,
     mut show: impl FnMut(&FetchedRecord<'_>) -> ControlFlow<()>,
@@ -109,7 +109,7 @@ pub(crate) fn read(
 ///
 /// # Errors
 /// If the batch is invalid. The message includes its offset.
-pub(crate) fn split(rest: &mut Bytes) -> Result<Option<Batch>, String> {
+pub fn split(rest: &mut Bytes) -> Result<Option<Batch>, String> {
     split_unchecked(rest)?.map(check_crc).transpose()
 }
 
@@ -138,7 +138,7 @@ pub(crate) fn split_unchecked(rest: &mut Bytes) -> Result<Option<(BatchHeader, B
 }
 
 /// Producer id and first offset of the aborted transactions of a response, in order of offsets.
-pub(crate) fn aborted(data: &PartitionData) -> Vec<(i64, i64)> {
+pub fn aborted(data: &PartitionData) -> Vec<(i64, i64)> {
     let aborted = data.aborted_transactions.iter().flatten();
     let mut aborted: Vec<_> = aborted
         .map(|txn| (txn.producer_id.0, txn.first_offset))

@@ -12,8 +12,8 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
 use super::CLIENT_ID;
+use super::error::{ClientError, check};
 use super::security::Security;
-use crate::output::{Failure, check};
 
 /// Longest response, in bytes.
 const RESPONSE_LEN_MAX: usize = 128 << 20;
@@ -30,8 +30,9 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(address: &str, security: &Security) -> Result<Self, Failure> {
-        let failed = |error| Failure::Unreachable(format!("cannot connect to {address}: {error}"));
+    pub(super) async fn open(address: &str, security: &Security) -> Result<Self, ClientError> {
+        let failed =
+            |error| ClientError::Unreachable(format!("cannot connect to {address}: {error}"));
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let stream = match &security.tls {
@@ -55,20 +56,20 @@ impl Connection {
         if let Some(sasl) = &security.sasl {
             let authenticated = Box::pin(sasl.authenticate(&mut connection)).await;
             authenticated.map_err(|why| {
-                Failure::Unreachable(format!("failed to authenticate to {address}: {why}"))
+                ClientError::Unreachable(format!("failed to authenticate to {address}: {why}"))
             })?;
         }
         Ok(connection)
     }
 
     /// The newest version of an API that both sides support, up to `limit`.
-    pub(super) fn version<R: Request>(&self, limit: i16) -> Result<i16, Failure> {
+    pub(super) fn version<R: Request>(&self, limit: i16) -> Result<i16, ClientError> {
         let address = &self.address;
         let ours = <R as Message>::VERSIONS;
         let unknown = || {
             let key = R::KEY;
             let name = ApiKey::try_from(key).map_or("API".to_owned(), |api| format!("{api:?}"));
-            Failure::Rejected(format!(
+            ClientError::Rejected(format!(
                 "{address} supports no compatible version of {name} (key {key})"
             ))
         };
@@ -84,7 +85,7 @@ impl Connection {
         &mut self,
         request: &R,
         version: i16,
-    ) -> Result<R::Response, Failure> {
+    ) -> Result<R::Response, ClientError> {
         let id = self.next_correlation_id;
         self.next_correlation_id = id.wrapping_add(1);
         let address = self.address.as_str();
@@ -95,7 +96,7 @@ impl Connection {
         let length = self.stream.read_u32().await.map_err(broken)?;
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > RESPONSE_LEN_MAX {
-            return Err(Failure::Unreachable(format!(
+            return Err(ClientError::Unreachable(format!(
                 "{address} announced a response of {length} bytes; check that it is a Kafka \
                  listener, and set security.protocol in a client config file if it uses TLS"
             )));
@@ -105,20 +106,21 @@ impl Connection {
         rest.read_to_end(&mut body).await.map_err(broken)?;
         if body.len() < length {
             let what = format!("{address} closed the connection in the middle of a response");
-            return Err(Failure::Unreachable(what));
+            return Err(ClientError::Unreachable(what));
         }
-        decode::<R>(Bytes::from(body), version, id)
-            .map_err(|why| Failure::Unreachable(format!("invalid response from {address}: {why}")))
+        decode::<R>(Bytes::from(body), version, id).map_err(|why| {
+            ClientError::Unreachable(format!("invalid response from {address}: {why}"))
+        })
     }
 }
 
 /// Describes an I/O error during the request with correlation ID `id`.
-fn connection_lost(address: &str, id: i32, error: &io::Error) -> Failure {
+fn connection_lost(address: &str, id: i32, error: &io::Error) -> ClientError {
     let closed = matches!(
         error.kind(),
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
     );
-    Failure::Unreachable(match (closed, id) {
+    ClientError::Unreachable(match (closed, id) {
         // A SASL listener responds to ApiVersions and closes the connection on the next request.
         (true, 0 | 1) => format!(
             "{address} closed the connection. It may require SASL or TLS; pass a client config file"
@@ -128,7 +130,7 @@ fn connection_lost(address: &str, id: i32, error: &io::Error) -> Failure {
     })
 }
 
-fn encode<R: Request>(request: &R, version: i16, id: i32) -> Result<Bytes, Failure> {
+fn encode<R: Request>(request: &R, version: i16, id: i32) -> Result<Bytes, ClientError> {
     let header = RequestHeader::default()
         .with_request_api_key(R::KEY)
         .with_request_api_version(version)
@@ -139,9 +141,9 @@ fn encode<R: Request>(request: &R, version: i16, id: i32) -> Result<Bytes, Failu
     header
         .encode(&mut frame, R::header_version(version))
         .and_then(|()| request.encode(&mut frame, version))
-        .map_err(|error| Failure::Usage(format!("failed to encode the request: {error}")))?;
+        .map_err(|error| ClientError::Usage(format!("failed to encode the request: {error}")))?;
     let length = u32::try_from(frame.len() - 4)
-        .map_err(|_| Failure::Usage("the request is too large".to_owned()))?;
+        .map_err(|_| ClientError::Usage("the request is too large".to_owned()))?;
     frame[..4].copy_from_slice(&length.to_be_bytes());
     Ok(frame.freeze())
 }

@@ -16,9 +16,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Encodable as _;
 use serde::Serialize;
 
+use super::error::{ClientError, check};
 use super::topics::{PartitionId, str_bytes};
 use super::{Client, CoordinatorKey};
-use crate::output::{Failure, check};
 
 /// Returned by DescribeGroups v6 for an unknown group.
 const GROUP_ID_NOT_FOUND: i16 = 69;
@@ -28,7 +28,7 @@ const UNSUPPORTED_VERSION: i16 = 35;
 const COMMIT_VERSION_MAX: i16 = 9;
 
 /// A group of either type as its coordinator sees it. A missing one is in state Dead.
-pub(crate) async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup, Failure> {
+pub async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup, ClientError> {
     let response = client
         .call_coordinator(
             CoordinatorKey::Group(group),
@@ -37,7 +37,7 @@ pub(crate) async fn describe(client: &mut Client, group: &str) -> Result<Describ
         )
         .await?;
     let described = response.groups.into_iter().next();
-    let missing = || Failure::Rejected(format!("the response omits group {group}"));
+    let missing = || ClientError::Rejected(format!("the response omits group {group}"));
     let described = described.ok_or_else(missing)?;
     if described.error_code != GROUP_ID_NOT_FOUND {
         check(described.error_code, || format!("group {group}"))?;
@@ -54,7 +54,7 @@ pub(crate) async fn describe(client: &mut Client, group: &str) -> Result<Describ
 async fn describe_consumers(
     client: &mut Client,
     group: &str,
-) -> Result<Option<DescribedGroup>, Failure> {
+) -> Result<Option<DescribedGroup>, ClientError> {
     let (_, coordinator) = client.coordinator(CoordinatorKey::Group(group)).await?;
     let versions = client.versions(&coordinator).await?;
     if !versions.contains_key(&(ApiKey::ConsumerGroupDescribe as i16)) {
@@ -107,19 +107,19 @@ async fn describe_consumers(
 
 /// An offset that a group has committed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Committed {
-    pub(crate) offset: i64,
+pub struct Committed {
+    pub offset: i64,
     /// Leader epoch of the preceding record, if the group committed one.
-    pub(crate) leader_epoch: Option<i32>,
-    pub(crate) metadata: String,
+    pub leader_epoch: Option<i32>,
+    pub metadata: String,
 }
 
 /// Offsets that the group has committed. With `stable`, it fails if a transaction has staged any.
-pub(crate) async fn committed(
+pub async fn committed(
     client: &mut Client,
     group: &str,
     stable: bool,
-) -> Result<BTreeMap<PartitionId, Committed>, Failure> {
+) -> Result<BTreeMap<PartitionId, Committed>, ClientError> {
     let response = client
         .call_coordinator(
             CoordinatorKey::Group(group),
@@ -176,11 +176,11 @@ fn offset_fetch_error(response: &OffsetFetchResponse) -> i16 {
 
 /// Commits offsets for a group without members. Returns the rejected partitions with their error
 /// codes.
-pub(crate) async fn commit(
+pub async fn commit(
     client: &mut Client,
     group: &str,
     offsets: impl IntoIterator<Item = (&PartitionId, i64, &str)>,
-) -> Result<BTreeMap<PartitionId, i16>, Failure> {
+) -> Result<BTreeMap<PartitionId, i16>, ClientError> {
     let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
     for ((topic, partition), offset, metadata) in offsets {
         topics.entry(topic).or_default().push(
@@ -232,20 +232,20 @@ pub(crate) async fn commit(
 /// A group as ListGroups reports it.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct GroupListing {
-    pub(crate) group: String,
-    pub(crate) state: String,
+pub struct GroupListing {
+    pub group: String,
+    pub state: String,
     #[serde(rename = "type")]
-    pub(crate) kind: String,
-    pub(crate) protocol_type: String,
+    pub kind: String,
+    pub protocol_type: String,
 }
 
 /// Lists the groups of every broker, because each returns only those that it coordinates.
-pub(crate) async fn list(
+pub async fn list(
     client: &mut Client,
     states: &[String],
     types: &[String],
-) -> Result<Vec<GroupListing>, Failure> {
+) -> Result<Vec<GroupListing>, ClientError> {
     let mut rows = Vec::new();
     let words = |words: &[String]| words.iter().map(|word| str_bytes(word)).collect::<Vec<_>>();
     for broker in client.brokers().await?.into_values() {
@@ -271,7 +271,7 @@ pub(crate) async fn list(
             )
             .await?;
         if let Some(flag) = unsupported {
-            return Err(Failure::Rejected(format!(
+            return Err(ClientError::Rejected(format!(
                 "{broker} does not support {flag}"
             )));
         }

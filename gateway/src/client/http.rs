@@ -16,46 +16,46 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
+use super::error::ClientError;
 use super::security::Tls;
-use crate::output::Failure;
 
 /// Longest response that is read, bytes.
 const RESPONSE_LEN_MAX: u64 = 8 << 20;
 
 /// An HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct HttpResponse {
+pub struct HttpResponse {
     /// HTTP's status code.
-    pub(crate) status: u16,
+    pub status: u16,
     /// The response headers.
     headers: HeaderMap,
     /// The response body, truncated where the response exceeds the size limit.
-    pub(crate) body: String,
+    pub body: String,
 }
 
 impl HttpResponse {
     /// The value of a header.
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+    pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 }
 
 /// Sends a GET for `path` to `address`, with `timeout` as the timeout.
-pub(crate) async fn get(
+pub async fn get(
     address: &str,
     path: &str,
     timeout: Duration,
-) -> Result<HttpResponse, Failure> {
+) -> Result<HttpResponse, ClientError> {
     send(address, Request::get(path), String::new(), timeout).await
 }
 
 /// Like [`get`], for any request.
-pub(crate) async fn send(
+pub(super) async fn send(
     address: &str,
     head: Builder,
     body: String,
     timeout: Duration,
-) -> Result<HttpResponse, Failure> {
+) -> Result<HttpResponse, ClientError> {
     let (timer, mut text) = (Env::real().clock.sleep(timeout), Vec::new());
     let keep = |chunk: &[u8]| {
         text.extend_from_slice(chunk);
@@ -64,7 +64,7 @@ pub(crate) async fn send(
     let (status, headers) = tokio::select! {
         biased;
         head = Box::pin(stream(address, (head, body), RESPONSE_LEN_MAX, keep)) => head,
-        () = timer => Err(Failure::TimedOut(format!("{address}: no response within {timeout:?}"))),
+        () = timer => Err(ClientError::TimedOut(format!("{address}: no response within {timeout:?}"))),
     }?;
     Ok(HttpResponse {
         status,
@@ -75,14 +75,14 @@ pub(crate) async fn send(
 
 /// Passes the body of a response to `take` as it arrives, and returns its status and headers. At
 /// most `len_max` bytes are read.
-pub(crate) async fn stream(
+pub async fn stream(
     address: &str,
     (head, body): (Builder, String),
     len_max: u64,
     on_chunk: impl FnMut(&[u8]) -> ControlFlow<()>,
-) -> Result<(u16, HeaderMap), Failure> {
+) -> Result<(u16, HeaderMap), ClientError> {
     let failed = |why: &dyn std::fmt::Display| {
-        Failure::Unreachable(format!("failed to reach the admin port {address}: {why}"))
+        ClientError::Unreachable(format!("failed to reach the admin port {address}: {why}"))
     };
     let encrypted = address.strip_prefix("https://");
     let address = encrypted.unwrap_or(address);
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     /// Sends a request to a server that writes `response` and closes the connection.
-    async fn get_from_mock(response: &str) -> Result<HttpResponse, Failure> {
+    async fn get_from_mock(response: &str) -> Result<HttpResponse, ClientError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server = async {
@@ -188,7 +188,7 @@ mod tests {
             let expected =
                 ": not an HTTP response; check that this is the admin port, or try https://";
             assert!(
-                matches!(&failure, Failure::Unreachable(text) if text.ends_with(expected)),
+                matches!(&failure, ClientError::Unreachable(text) if text.ends_with(expected)),
                 "{response:?}: {failure:?}"
             );
         }
@@ -207,6 +207,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let result = get(&address, "/livez", Duration::from_millis(20)).await;
-        assert!(matches!(result, Err(Failure::TimedOut(_))), "{result:?}");
+        assert!(
+            matches!(result, Err(ClientError::TimedOut(_))),
+            "{result:?}"
+        );
     }
 }

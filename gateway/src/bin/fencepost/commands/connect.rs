@@ -1,0 +1,107 @@
+//! The flags that select a cluster or an admin port, and the clients that they configure.
+
+use std::path::Path;
+use std::time::Duration;
+
+use clap::Args;
+use gateway::client::admin::Admin;
+use gateway::client::security::Security;
+use gateway::client::topics::Cluster;
+use gateway::client::{Client, Connect};
+use gateway::config::read_text;
+
+use crate::output::Failure;
+
+/// Which cluster, and how long to wait for it.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ConnectArgs {
+    /// Comma-separated list of brokers; the first to respond is used [default: bootstrap.servers of
+    /// --command-config, or 127.0.0.1:9092]
+    #[arg(short = 'b', long, global = true, value_name = "HOST:PORT")]
+    bootstrap_server: Option<String>,
+    /// Java or librdkafka properties file with TLS and SASL settings
+    #[arg(long, global = true, value_name = "FILE", value_parser = Security::read)]
+    command_config: Option<Security>,
+    /// Time to wait for a response, in milliseconds [default: 10000]
+    #[arg(long, global = true, value_name = "MS")]
+    timeout: Option<u64>,
+}
+
+impl ConnectArgs {
+    /// A client that has not connected yet. Must be called on a tokio runtime.
+    pub(crate) fn client(&self) -> Client {
+        Client::new(&Connect {
+            bootstrap: self.bootstrap_server.clone(),
+            security: self.command_config.clone(),
+            timeout: self.timeout(),
+        })
+    }
+
+    /// Whether `-b` or `--command-config` is given.
+    fn names_cluster(&self) -> bool {
+        self.bootstrap_server.is_some() || self.command_config.is_some()
+    }
+
+    /// `--timeout`, if it is given.
+    pub(crate) fn timeout(&self) -> Option<Duration> {
+        self.timeout.map(Duration::from_millis)
+    }
+}
+
+/// Which admin port, and its token.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct AdminArgs {
+    /// Admin address of a broker, with https:// if it uses TLS [default: admin.listen from the
+    /// environment, or 127.0.0.1:9644]
+    #[arg(long, global = true, value_name = "HOST:PORT")]
+    admin: Option<String>,
+    /// File containing the admin API token
+    // clap hands a global flag to the top-level flag of the same name, so their types must match.
+    #[arg(long, global = true, value_name = "FILE")]
+    admin_token_file: Option<String>,
+}
+
+impl AdminArgs {
+    pub(crate) fn open(&self) -> Result<Admin, Failure> {
+        let read = |path: &str| match read_text(Path::new(path), 1) {
+            Ok(token) => Ok(token.trim().to_owned()),
+            Err(error) => Err(Failure::Usage(format!("{path}: {error}"))),
+        };
+        let token = self.admin_token_file.as_deref().map(read).transpose()?;
+        let address = self.admin.clone().unwrap_or_else(default_address);
+        Ok(Admin::new(&address).with_token(token))
+    }
+
+    /// Opens the admin client for a command that also accepts Kafka client flags. If they name a
+    /// cluster, the admin port must belong to it.
+    pub(crate) async fn open_for(&self, connect: &ConnectArgs) -> Result<Admin, Failure> {
+        let mut admin = self.open()?;
+        admin.timeout = connect.timeout().unwrap_or(admin.timeout);
+        if connect.names_cluster() {
+            let named = Cluster::load(&mut connect.client(), Some(&[]), false).await?;
+            if let Some(why) = admin.cluster().await?.differs_from(&named) {
+                return Err(Failure::Usage(format!(
+                    "this command uses the admin port {}, which does not belong to the cluster of \
+                     -b or --command-config: {why}. Pass that cluster's admin port with --admin",
+                    admin.address
+                )));
+            }
+        }
+        Ok(admin)
+    }
+}
+
+/// The admin address that a broker would take from this process's environment.
+pub(crate) fn default_address() -> String {
+    let settings = crate::arguments::environment_settings();
+    let bound = settings.get("admin.listen").value;
+    let is_https = (settings.get("admin.tls.enable").value).eq_ignore_ascii_case("true");
+    let scheme = if is_https { "https://" } else { "" };
+    // Replace a wildcard bind address with the loopback address.
+    for (any, loopback) in [("0.0.0.0:", "127.0.0.1:"), ("[::]:", "[::1]:")] {
+        if let Some(port) = bound.strip_prefix(any) {
+            return format!("{scheme}{loopback}{port}");
+        }
+    }
+    format!("{scheme}{bound}")
+}
