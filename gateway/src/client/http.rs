@@ -64,7 +64,9 @@ pub(super) async fn send(
     let (status, headers) = tokio::select! {
         biased;
         head = Box::pin(stream(address, (head, body), RESPONSE_LEN_MAX, keep)) => head,
-        () = timer => Err(ClientError::TimedOut(format!("{address}: no response within {timeout:?}"))),
+        () = timer => {
+            Err(ClientError::TimedOut(format!("{address}: no response within {timeout:?}")))
+        }
     }?;
     Ok(HttpResponse {
         status,

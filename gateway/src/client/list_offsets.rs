@@ -15,7 +15,7 @@ pub const LATEST: i64 = -1;
 pub const EARLIEST: i64 = -2;
 
 /// What a reader sees of transactions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Isolation {
     /// All records, including those of open and aborted transactions.
     ReadUncommitted,
@@ -25,7 +25,7 @@ pub enum Isolation {
 
 impl Isolation {
     /// The number on the wire.
-    pub fn level(self) -> i8 {
+    pub(super) fn level(self) -> i8 {
         match self {
             Self::ReadUncommitted => 0,
             Self::ReadCommitted => 1,

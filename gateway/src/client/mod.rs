@@ -13,11 +13,15 @@ pub mod configs;
 mod connection;
 pub mod cursor;
 pub mod error;
+pub mod fetch;
 pub mod groups;
 pub mod http;
+pub mod leaders;
 pub mod list_offsets;
+pub mod produce;
 pub mod remote;
 pub mod security;
+mod topic_ids;
 pub mod topics;
 
 use std::collections::BTreeMap;

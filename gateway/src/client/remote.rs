@@ -5,28 +5,23 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
-use kafka_protocol::messages::{FetchRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use uuid::Uuid;
 
 use super::error::{ClientError, check, check_with_message};
+use super::fetch::{Fetch, Fetched, OFFSET_OUT_OF_RANGE};
+use super::leaders::{Leaders, RetryTimer, Scope};
 use super::list_offsets::{self, EARLIEST, Isolation, LATEST};
-use super::topics::{Cluster, PartitionId, str_bytes};
+use super::produce::Produce;
+use super::topic_ids::TOPIC_ID_VERSION;
+use super::topics::{Cluster, PartitionId};
 use super::{Client, Connect, RETRY_BACKOFF, is_retriable};
 
 /// Bytes of a Fetch response, unless its first batch is larger.
 const FETCH_LEN: i32 = 4 << 20;
 /// How long a Fetch waits for new records.
 const POLL_WAIT_MS: i32 = 100;
-/// From this version on, Produce and Fetch name topics by id.
-const TOPIC_ID_VERSION: i16 = 13;
-/// The error code that callers handle themselves.
-pub const OFFSET_OUT_OF_RANGE: i16 = 1;
 const UNKNOWN_TOPIC: i16 = 3;
 const LEADER_NOT_AVAILABLE: i16 = 5;
 const OFFSET_NOT_AVAILABLE: i16 = 78;
@@ -46,26 +41,6 @@ pub struct Bounds {
     pub end: i64,
 }
 
-/// What a Fetch returned for one partition.
-#[derive(Debug)]
-pub struct Fetched {
-    pub data: PartitionData,
-    /// The topic id and leader epoch that were read.
-    pub topic_id: Uuid,
-    pub leader_epoch: i32,
-    pub is_throttled: bool,
-}
-
-impl Fetched {
-    /// Whether it has no records, although there was no error and no throttling. Records may still
-    /// exist: a broker also responds this way when tiered storage is slow, even for the other
-    /// partitions of the request.
-    pub fn is_empty(&self) -> bool {
-        let records = self.data.records.as_ref();
-        !self.is_throttled && self.data.error_code == 0 && records.is_none_or(Bytes::is_empty)
-    }
-}
-
 #[derive(Debug)]
 pub struct Remote {
     pub client: Client,
@@ -79,7 +54,8 @@ impl Remote {
             client: Client::new(connect),
             cluster: Rc::default(),
         };
-        remote.refresh_once().await.map(|()| remote)
+        let cluster = Cluster::load(&mut remote.client, None, false).await?;
+        remote.adopt(cluster).map(|()| remote)
     }
 
     /// Another client of the same cluster, with its own connections.
@@ -88,11 +64,6 @@ impl Remote {
             client: self.client.fork(),
             cluster: Rc::clone(&self.cluster),
         }
-    }
-
-    async fn refresh_once(&mut self) -> Result<(), ClientError> {
-        let cluster = Cluster::load(&mut self.client, None, false).await?;
-        self.adopt(cluster)
     }
 
     pub async fn refresh(&mut self) -> Result<(), ClientError> {
@@ -104,7 +75,7 @@ impl Remote {
 
     fn adopt(&mut self, cluster: Cluster) -> Result<(), ClientError> {
         let (old, new) = (&self.cluster.id, &cluster.id);
-        if !old.is_empty() && old != new {
+        if self.cluster.is_replaced_by(&cluster) {
             return Err(ClientError::Rejected(format!(
                 "cluster {old} was replaced by cluster {new}"
             )));
@@ -116,7 +87,7 @@ impl Remote {
 
     /// The retry deadline. It allows another attempt after a request has timed out.
     pub fn deadline(&self) -> Duration {
-        self.client.monotonic() + self.client.timeout() * 3 / 2
+        RetryTimer::start(&self.client).deadline
     }
 
     /// Retries `ask` while it loses its connection.
@@ -124,11 +95,11 @@ impl Remote {
         &mut self,
         send: impl AsyncFn(&mut Client) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let deadline = self.deadline();
+        let timer = RetryTimer::start(&self.client);
         loop {
             match Box::pin(send(&mut self.client)).await {
                 Err(failure)
-                    if failure.is_connection_error() && self.client.monotonic() < deadline =>
+                    if failure.is_connection_error() && !timer.is_expired(&self.client) =>
                 {
                     self.client.sleep(RETRY_BACKOFF).await;
                 }
@@ -148,26 +119,23 @@ impl Remote {
             &[&PartitionId],
         ) -> Result<Vec<Reply<T>>, ClientError>,
     ) -> PerPartition<T> {
-        let (mut outcomes, deadline) = (PerPartition::new(), self.deadline());
+        let (mut outcomes, timer) = (PerPartition::new(), RetryTimer::start(&self.client));
+        let mut leaders = Leaders::new(Rc::clone(&self.cluster), Scope::Cluster);
         loop {
-            let (cluster, mut retriable) = (Rc::clone(&self.cluster), BTreeMap::new());
-            let mut by_leader: BTreeMap<&str, Vec<&PartitionId>> = BTreeMap::new();
-            for tp in &tps {
-                match cluster.leader(tp) {
-                    Ok(leader) => by_leader.entry(leader).or_default().push(tp),
+            let (cluster, mut retriable) = (&leaders.cluster, BTreeMap::new());
+            let routes = leaders.route(tps.iter().copied(), |_| ());
+            for (tp, why) in routes.leaderless {
+                if cluster.topics.contains_key(&tp.0) {
+                    let leaderless = check(LEADER_NOT_AVAILABLE, || why.to_string()).err();
+                    retriable.extend(leaderless.map(|it| (tp.clone(), Err(it))));
+                } else {
                     // It has been deleted.
-                    Err(_) if !cluster.topics.contains_key(&tp.0) => {
-                        let unknown = check(UNKNOWN_TOPIC, || format!("topic {}", tp.0)).err();
-                        outcomes.extend(unknown.map(|it| ((*tp).clone(), Err(it))));
-                    }
-                    Err(why) => {
-                        let leaderless = check(LEADER_NOT_AVAILABLE, || why.to_string()).err();
-                        retriable.extend(leaderless.map(|it| ((*tp).clone(), Err(it))));
-                    }
+                    let unknown = check(UNKNOWN_TOPIC, || format!("topic {}", tp.0)).err();
+                    outcomes.extend(unknown.map(|it| (tp.clone(), Err(it))));
                 }
             }
-            for (leader, leader_tps) in by_leader {
-                let replies = Box::pin(send(&mut self.client, &cluster, leader, &leader_tps)).await;
+            for (((), leader), leader_tps) in routes.requests {
+                let replies = Box::pin(send(&mut self.client, cluster, &leader, &leader_tps)).await;
                 let replies = replies.unwrap_or_else(|failure| {
                     let to = if failure.is_connection_error() {
                         &mut retriable
@@ -193,14 +161,13 @@ impl Remote {
                     to.insert(tp, outcome);
                 }
             }
-            if retriable.is_empty() || self.client.monotonic() >= deadline {
+            if retriable.is_empty() || timer.is_expired(&self.client) {
                 outcomes.append(&mut retriable);
                 return outcomes;
             }
             tps.retain(|tp| retriable.contains_key(*tp));
-            self.client.sleep(RETRY_BACKOFF).await;
-            // If this fails, so does the next attempt, with the better message.
-            self.refresh_once().await.unwrap_or_default();
+            leaders.prepare_retry(&mut self.client).await;
+            self.cluster = Rc::clone(&leaders.cluster);
         }
     }
 
@@ -293,58 +260,21 @@ impl Remote {
         wanted: &BTreeMap<PartitionId, i64>,
         isolation: Isolation,
     ) -> PerPartition<Fetched> {
-        let send = async |client: &mut Client,
-                          cluster: &Cluster,
-                          leader: &str,
-                          leader_tps: &[&PartitionId]| {
-            let build = |version| {
-                let topics = by_topic(cluster, leader_tps, version).map(|(name, id, tps)| {
-                    let partitions = tps.iter().map(|tp| {
-                        let epoch = if version >= 9 {
-                            cluster.leader_epoch(tp)
-                        } else {
-                            -1
-                        };
-                        FetchPartition::default()
-                            .with_partition(tp.1)
-                            .with_current_leader_epoch(epoch)
-                            .with_fetch_offset(wanted[*tp])
-                            .with_partition_max_bytes(FETCH_LEN)
-                    });
-                    let topic = FetchTopic::default().with_topic(name).with_topic_id(id);
-                    topic.with_partitions(partitions.collect())
-                });
-                FetchRequest::default()
-                    .with_max_wait_ms(wait_ms)
-                    .with_min_bytes(1)
-                    .with_max_bytes(FETCH_LEN)
-                    .with_isolation_level(isolation.level())
-                    .with_topics(topics.collect())
-            };
-            let response = client
-                .call_upto(Some(leader), max_version(cluster, leader_tps), build)
-                .await?;
-            check(response.error_code, || format!("Fetch from {leader}"))?;
-            let is_throttled = response.throttle_time_ms != 0;
-            let mut replies = Vec::new();
-            for topic in response.responses {
-                let name = topic_name(cluster, leader_tps, &topic.topic, topic.topic_id);
-                for data in topic.partitions {
-                    let tp = (name.clone(), data.partition_index);
-                    let (topic_id, leader_epoch) =
-                        (cluster.topic_id(&name), cluster.leader_epoch(&tp));
-                    let code = data.error_code;
-                    let fetched = Fetched {
-                        data,
-                        topic_id,
-                        leader_epoch,
-                        is_throttled,
-                    };
-                    replies.push((tp, code, None, fetched));
-                }
-            }
-            Ok(replies)
+        let fetch = Fetch {
+            wait_ms,
+            max_bytes: FETCH_LEN,
+            partition_max_bytes: FETCH_LEN,
+            isolation,
+            checks_metadata: true,
         };
+        let send =
+            async |client: &mut Client, cluster: &Cluster, leader: &str, tps: &[&PartitionId]| {
+                let results = fetch
+                    .send(client, cluster, leader, tps, |tp| wanted[tp])
+                    .await?;
+                let reply = |(tp, it): (_, Fetched)| (tp, it.data.error_code, None, it);
+                Ok(results.into_iter().map(reply).collect())
+            };
         self.call_leaders(wanted.keys().collect(), send).await
     }
 
@@ -354,42 +284,19 @@ impl Remote {
         acks: i16,
         data: &BTreeMap<PartitionId, PartitionProduceData>,
     ) -> PerPartition<PartitionProduceResponse> {
-        let send = async |client: &mut Client,
-                          cluster: &Cluster,
-                          leader: &str,
-                          leader_tps: &[&PartitionId]| {
-            let timeout_ms = client.timeout_ms();
-            let build = |version| {
-                let topics = by_topic(cluster, leader_tps, version).map(|(name, id, tps)| {
-                    let partitions = tps.iter().map(|it| data[*it].clone().with_index(it.1));
-                    let topic = TopicProduceData::default()
-                        .with_name(name)
-                        .with_topic_id(id);
-                    topic.with_partition_data(partitions.collect())
-                });
-                let request = ProduceRequest::default()
-                    .with_acks(acks)
-                    .with_timeout_ms(timeout_ms);
-                request.with_topic_data(topics.collect())
-            };
-            let mut replies = Vec::new();
-            for topic in client
-                .call_upto(Some(leader), TOPIC_ID_VERSION, build)
-                .await?
-                .responses
-            {
-                let name = topic_name(cluster, leader_tps, &topic.name, topic.topic_id);
-                replies.extend(topic.partition_responses.into_iter().map(|it| {
-                    (
-                        (name.clone(), it.index),
-                        it.error_code,
-                        it.error_message.clone(),
-                        it,
-                    )
-                }));
-            }
-            Ok(replies)
+        let produce = Produce {
+            acks,
+            transactional_id: None,
+            version_max: TOPIC_ID_VERSION,
         };
+        let send =
+            async |client: &mut Client, cluster: &Cluster, leader: &str, tps: &[&PartitionId]| {
+                let results = produce.send(client, cluster, leader, tps, |tp| data[tp].clone());
+                let replies = results.await?.into_iter();
+                let replies =
+                    replies.map(|(tp, it)| (tp, it.error_code, it.error_message.clone(), it));
+                Ok(replies.collect())
+            };
         self.call_leaders(data.keys().collect(), send).await
     }
 }
@@ -399,36 +306,4 @@ pub fn all<T>(each: PerPartition<T>) -> Result<BTreeMap<PartitionId, T>, ClientE
     each.into_iter()
         .map(|(tp, outcome)| Ok((tp, outcome?)))
         .collect()
-}
-
-/// The newest version that can name these partitions.
-fn max_version(cluster: &Cluster, tps: &[&PartitionId]) -> i16 {
-    let has_ids = tps.iter().all(|tp| !cluster.topic_id(&tp.0).is_nil());
-    if has_ids {
-        i16::MAX
-    } else {
-        TOPIC_ID_VERSION - 1
-    }
-}
-
-/// Groups consecutive partitions by topic, identified by name or ID as `version` requires.
-fn by_topic<'a>(
-    cluster: &'a Cluster,
-    tps: &'a [&'a PartitionId],
-    version: i16,
-) -> impl Iterator<Item = (TopicName, Uuid, &'a [&'a PartitionId])> {
-    tps.chunk_by(|a, b| a.0 == b.0).map(move |tps| {
-        if version >= TOPIC_ID_VERSION {
-            (TopicName::default(), cluster.topic_id(&tps[0].0), tps)
-        } else {
-            (TopicName(str_bytes(&tps[0].0)), Uuid::nil(), tps)
-        }
-    })
-}
-
-fn topic_name(cluster: &Cluster, requested: &[&PartitionId], name: &TopicName, id: Uuid) -> String {
-    let by_id = requested
-        .iter()
-        .find(|tp| !id.is_nil() && cluster.topic_id(&tp.0) == id);
-    by_id.map_or_else(|| name.to_string(), |tp| tp.0.clone())
 }

@@ -125,6 +125,11 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Whether newer metadata comes from another cluster.
+    pub(super) fn is_replaced_by(&self, newer: &Self) -> bool {
+        !self.id.is_empty() && self.id != newer.id
+    }
+
     /// The partitions of a topic, in order.
     pub fn partitions_of<'a>(
         &'a self,

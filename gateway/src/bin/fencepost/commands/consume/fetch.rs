@@ -6,28 +6,24 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use gateway::client::batches::{self, FetchedRecord, ReadOptions};
+use gateway::client::fetch::{Fetch, OFFSET_OUT_OF_RANGE};
+use gateway::client::leaders::{Leaders, RetryTimer, Scope};
 use gateway::client::list_offsets::{EARLIEST, Isolation, LATEST, offsets_at};
-use gateway::client::topics::{Cluster, PartitionId, str_bytes};
-use gateway::client::{Client, RETRY_BACKOFF, is_retriable};
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use gateway::client::topics::{Cluster, PartitionId};
+use gateway::client::{Client, is_retriable};
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::{BrokerId, FetchRequest, TopicName};
 
 use super::check_write;
 use super::format::{Printer, RecordSource};
 use super::ranges::{Range, out_of_range_message};
 use crate::output::{Failure, check, print_diagnostic};
 
-/// The last Fetch version that identifies topics by name instead of ID.
-const FETCH_VERSION_MAX: i16 = 12;
 /// Total fetch wait per pass, divided among the requests.
 const WAIT: Duration = Duration::from_millis(500);
 /// Maximum bytes per Fetch response, unless a single batch is larger.
 const FETCH_MAX_BYTES: i32 = 8 << 20;
 /// Maximum bytes per partition in a response.
 const PARTITION_MAX_BYTES: i32 = 1 << 20;
-/// OFFSET_OUT_OF_RANGE.
-const OUT_OF_RANGE: i16 = 1;
 
 /// Why reading ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,16 +103,17 @@ impl Reader {
         out: &mut impl Write,
         retry_forever: bool,
     ) -> Result<StopReason, Failure> {
-        let (mut last_success, mut has_warned) = (client.monotonic(), false);
+        let (mut timer, mut has_warned) = (RetryTimer::start(client), false);
         let topic = [self.topic.clone()];
-        let mut cluster = Cluster::load_checked(client, Some(&topic)).await?;
+        let cluster = Cluster::load_checked(client, Some(&topic)).await?;
         let topic_id = cluster.topic_id(&self.topic);
         client.add_bootstrap(cluster.brokers.values());
+        let mut leaders = Leaders::new(cluster, Scope::Topic(self.topic.clone()));
         loop {
             if self.remaining == Some(0) || self.partitions.values().all(|p| p.next >= p.stop) {
                 return Ok(StopReason::Done);
             }
-            let step = match self.fetch_once(client, &cluster, printer, out).await {
+            let step = match self.fetch_once(client, &leaders, printer, out).await {
                 Ok(step) => step,
                 Err(failure @ (Failure::Unreachable(_) | Failure::TimedOut(_))) => {
                     Step::Retry(failure)
@@ -131,33 +128,28 @@ impl Reader {
                 flushed => check_write(flushed)?,
             }
             match step {
-                Step::Read => (last_success, has_warned) = (client.monotonic(), false),
+                Step::Read => (timer, has_warned) = (RetryTimer::start(client), false),
                 Step::Ended(ended) => return Ok(ended),
                 Step::OutOfRange(index) => {
                     let tp = (self.topic.clone(), index);
                     let next = self.partitions.get(&index).map_or(0, |p| p.next);
                     // Query the valid range for the error message; the Fetch error lacks it.
-                    let (start, end) = bounds(client, &cluster, &tp).await?;
+                    let (start, end) = bounds(client, &leaders.cluster, &tp).await?;
                     return Err(Failure::Rejected(out_of_range_message(
                         &tp, next, start, end,
                     )));
                 }
                 Step::Retry(failure) => {
-                    if client.monotonic().saturating_sub(last_success) >= client.retry_timeout() {
-                        if !retry_forever || cluster.partitions.is_empty() {
+                    if timer.is_expired(client) {
+                        if !retry_forever || leaders.cluster.partitions.is_empty() {
                             return Err(failure);
                         }
                         if !std::mem::replace(&mut has_warned, true) {
                             print_diagnostic(&format!("warning: {failure}; retrying"));
                         }
                     }
-                    client.sleep(RETRY_BACKOFF).await;
-                    // If the metadata refresh fails, the next pass reports the problem.
-                    if let Ok(found) = Cluster::load(client, Some(&topic), false).await {
-                        client.add_bootstrap(found.brokers.values());
-                        cluster = found;
-                    }
-                    let id = cluster.topic_id(&self.topic);
+                    leaders.prepare_retry(client).await;
+                    let id = leaders.cluster.topic_id(&self.topic);
                     if !id.is_nil() && !topic_id.is_nil() && id != topic_id {
                         let why = format!("topic {} was deleted and created again", self.topic);
                         return Err(Failure::Rejected(why));
@@ -171,47 +163,42 @@ impl Reader {
     async fn fetch_once(
         &mut self,
         client: &mut Client,
-        cluster: &Cluster,
+        leaders: &Leaders,
         printer: &Printer,
         out: &mut impl Write,
     ) -> Result<Step, Failure> {
-        let mut by_leader: BTreeMap<(i32, i8), Vec<i32>> = BTreeMap::new();
-        for (partition, state) in &self.partitions {
-            if state.next >= state.stop {
-                continue;
-            }
-            let tp = (self.topic.clone(), *partition);
-            let leader = cluster.partitions.get(&tp).map(|info| info.leader);
-            if let Err(error) = cluster.leader(&tp) {
-                return Ok(Step::Retry(error.into()));
-            }
+        let cluster = &leaders.cluster;
+        let unread = self.partitions.iter().filter(|(_, it)| it.next < it.stop);
+        let tps: Vec<_> = unread.map(|(it, _)| (self.topic.clone(), *it)).collect();
+        let routes = leaders.route(&tps, |tp| {
             // Only `read_committed` responses list aborted transactions.
-            let level = if self.shows_all && !state.reached_lso {
+            let isolation = if self.shows_all && !self.partitions[&tp.1].reached_lso {
                 Isolation::ReadCommitted
             } else {
                 self.isolation
             };
-            let key = (leader.unwrap_or(-1), level.level());
-            by_leader.entry(key).or_default().push(*partition);
+            (cluster.partitions[tp].leader, isolation)
+        });
+        if let Some((_, why)) = routes.leaderless.into_iter().next() {
+            return Ok(Step::Retry(why.into()));
         }
         self.rotation = self.rotation.wrapping_add(1);
-        let request_count = u32::try_from(by_leader.len()).unwrap_or(1).max(1);
+        let request_count = u32::try_from(routes.requests.len()).unwrap_or(1).max(1);
         let wait = (WAIT / request_count).min(client.timeout() / 2);
-        for ((leader, level), mut partitions) in by_leader {
-            let count = partitions.len().max(1);
-            partitions.rotate_left(self.rotation % count);
-            let address = cluster.broker(leader)?;
-            let request = self.request(&partitions, level, wait);
-            let response = client
-                .call_upto(Some(address), FETCH_VERSION_MAX, |_| request)
-                .await?;
-            check(response.error_code, || format!("Fetch from {address}"))?;
-            for data in response
-                .responses
-                .iter()
-                .flat_map(|topic| &topic.partitions)
-            {
-                let step = self.print_partition(data, level, leader, printer, out)?;
+        for (((leader, isolation), address), mut tps) in routes.requests {
+            let count = tps.len().max(1);
+            tps.rotate_left(self.rotation % count);
+            let fetch = Fetch {
+                wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
+                max_bytes: FETCH_MAX_BYTES,
+                partition_max_bytes: PARTITION_MAX_BYTES,
+                isolation,
+                checks_metadata: false,
+            };
+            let offset = |tp: &PartitionId| self.partitions[&tp.1].next;
+            let results = fetch.send(client, cluster, &address, &tps, offset).await?;
+            for (_, fetched) in results {
+                let step = self.print_partition(&fetched.data, isolation, leader, printer, out)?;
                 if !matches!(step, Step::Read) {
                     return Ok(step);
                 }
@@ -220,35 +207,11 @@ impl Reader {
         Ok(Step::Read)
     }
 
-    fn request(&self, partitions: &[i32], level: i8, wait: Duration) -> FetchRequest {
-        let partitions = partitions.iter().filter_map(|index| {
-            let state = self.partitions.get(index)?;
-            let partition = FetchPartition::default()
-                .with_partition(*index)
-                .with_current_leader_epoch(-1)
-                .with_fetch_offset(state.next)
-                .with_log_start_offset(-1)
-                .with_partition_max_bytes(PARTITION_MAX_BYTES);
-            Some(partition)
-        });
-        let topic = FetchTopic::default()
-            .with_topic(TopicName(str_bytes(&self.topic)))
-            .with_partitions(partitions.collect());
-        FetchRequest::default()
-            .with_replica_id(BrokerId(-1))
-            .with_max_wait_ms(i32::try_from(wait.as_millis()).unwrap_or(i32::MAX))
-            .with_min_bytes(1)
-            .with_max_bytes(FETCH_MAX_BYTES)
-            .with_isolation_level(level)
-            .with_session_epoch(-1)
-            .with_topics(vec![topic])
-    }
-
     /// Prints one partition's records from a Fetch response.
     fn print_partition(
         &mut self,
         data: &PartitionData,
-        level: i8,
+        isolation: Isolation,
         leader: i32,
         printer: &Printer,
         out: &mut impl Write,
@@ -257,7 +220,7 @@ impl Reader {
         let Some(state) = self.partitions.get(&index).copied() else {
             return Ok(Step::Read);
         };
-        if data.error_code == OUT_OF_RANGE {
+        if data.error_code == OFFSET_OUT_OF_RANGE {
             return Ok(Step::OutOfRange(index));
         }
         if let Err(failure) = check(data.error_code, || format!("{}-{index}", self.topic)) {
@@ -269,7 +232,7 @@ impl Reader {
         }
         let stable = data.last_stable_offset;
         let beyond = state.next >= stable;
-        let is_committed = level == Isolation::ReadCommitted.level();
+        let is_committed = isolation == Isolation::ReadCommitted;
         if self.shows_all && !is_committed && !beyond {
             // The last stable offset advanced. Refetch with `read_committed` to get the aborted
             // transactions.

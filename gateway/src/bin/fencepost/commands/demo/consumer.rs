@@ -5,8 +5,9 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use gateway::client::batches::{self, ReadOptions};
+use gateway::client::fetch::OFFSET_OUT_OF_RANGE;
 use gateway::client::list_offsets::Isolation;
-use gateway::client::remote::{self, OFFSET_OUT_OF_RANGE, Remote};
+use gateway::client::remote::{self, Remote};
 use gateway::client::topics::{PartitionId, str_bytes};
 use gateway::client::{Connect, CoordinatorKey};
 use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;

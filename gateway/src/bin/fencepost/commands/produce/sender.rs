@@ -2,14 +2,14 @@
 //! numbers let the broker deduplicate retries.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 use gateway::client::batch_builder::BatchBuilder;
-use gateway::client::topics::{Cluster, str_bytes};
-use gateway::client::{Client, RETRY_BACKOFF, is_retriable};
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use gateway::client::leaders::{Leaders, RetryTimer, Scope};
+use gateway::client::produce::Produce;
+use gateway::client::topics::{Cluster, PartitionId};
+use gateway::client::{Client, is_retriable};
+use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
-use kafka_protocol::messages::{ProduceRequest, TopicName, TransactionalId};
 use store_adapter::ids::Sequence;
 
 use super::session::Session;
@@ -51,7 +51,7 @@ pub(crate) struct SendError {
 pub(crate) struct Sender {
     topic: String,
     pub(crate) session: Session,
-    cluster: Cluster,
+    leaders: Leaders,
     sequences: BTreeMap<i32, Sequence>,
     acked: BTreeMap<i32, Acked>,
     total: u64,
@@ -69,7 +69,7 @@ impl Sender {
         Self {
             topic: topic.to_owned(),
             session,
-            cluster,
+            leaders: Leaders::new(cluster, Scope::ExistingTopic(topic.to_owned())),
             sequences: BTreeMap::new(),
             acked: BTreeMap::new(),
             total: 0,
@@ -110,7 +110,7 @@ impl Sender {
         let mut queues: BTreeMap<i32, VecDeque<BatchBuilder>> = batches
             .map(|(partition, batch)| (partition, VecDeque::from([batch])))
             .collect();
-        let mut last_success = client.monotonic();
+        let mut timer = RetryTimer::start(client);
         // Whether any attempt had an unknown outcome.
         let mut maybe_written = false;
         while !queues.is_empty() {
@@ -119,34 +119,22 @@ impl Sender {
                 .await;
             let why = match tried {
                 Ok(None) => {
-                    last_success = client.monotonic();
+                    timer = RetryTimer::start(client);
                     continue;
                 }
                 Ok(Some(why)) => why,
                 Err(unacked) => return Err(unacked),
             };
-            if client.monotonic().saturating_sub(last_success) >= client.retry_timeout() {
+            if timer.is_expired(client) {
                 return Err(SendError {
                     why,
                     record: first_unacked(&queues),
                     is_certain: !maybe_written,
                 });
             }
-            self.refresh_metadata(client).await;
+            self.leaders.prepare_retry(client).await;
         }
         Ok(())
-    }
-
-    async fn refresh_metadata(&mut self, client: &mut Client) {
-        client.sleep(RETRY_BACKOFF).await;
-        let topic = [self.topic.clone()];
-        // If the metadata refresh fails, the next attempt reports the problem.
-        if let Ok(found) = Cluster::load(client, Some(&topic), false).await
-            && !found.partitions.is_empty()
-        {
-            client.add_bootstrap(found.brokers.values());
-            self.cluster = found;
-        }
     }
 
     /// Sends the first queued batch of each partition once. Returns the error if a retry is needed.
@@ -156,25 +144,20 @@ impl Sender {
         queues: &mut BTreeMap<i32, VecDeque<BatchBuilder>>,
         maybe_written: &mut bool,
     ) -> Result<Option<Failure>, SendError> {
-        let mut by_leader: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        let mut retry_error = None;
-        for partition in queues.keys() {
-            match self.cluster.leader(&(self.topic.clone(), *partition)) {
-                Ok(leader) => by_leader
-                    .entry(leader.to_owned())
-                    .or_default()
-                    .push(*partition),
-                Err(error) => retry_error = Some(Failure::from(error)),
-            }
-        }
-        for (leader, partitions) in by_leader {
-            let request = self.request(&partitions, queues, client.timeout());
-            let response = client
-                .call_upto(Some(&leader), PRODUCE_VERSION_MAX, |_| request)
-                .await;
-            let response = match response.map_err(Failure::from) {
-                Ok(response) => response,
-                Err(failure @ (Failure::Unreachable(_) | Failure::TimedOut(_))) => {
+        let tps: Vec<_> = queues.keys().map(|it| (self.topic.clone(), *it)).collect();
+        let mut routes = self.leaders.route(&tps, |_| ());
+        let mut retry_error = routes.leaderless.pop().map(|(_, why)| why.into());
+        for (((), leader), tps) in routes.requests {
+            let produce = Produce {
+                acks: ACKS_ALL,
+                transactional_id: self.session.transactional_id.as_deref(),
+                version_max: PRODUCE_VERSION_MAX,
+            };
+            let data = |tp: &PartitionId| self.next_batch(tp.1, queues);
+            let sent = produce.send(client, &self.leaders.cluster, &leader, &tps, data);
+            let results = match sent.await.map_err(Failure::from) {
+                Ok(results) => results,
+                Err(failure) if failure.is_connection_error() => {
                     *maybe_written = true;
                     retry_error = Some(failure);
                     continue;
@@ -189,21 +172,17 @@ impl Sender {
                     });
                 }
             };
-            let topics = response.responses.iter();
-            let results: Vec<_> = topics
-                .flat_map(|topic| &topic.partition_responses)
-                .collect();
             // Process every partition in the response, even after a rejection.
             let mut rejection: Option<SendError> = None;
-            for result in &results {
+            for (_, result) in &results {
                 match self.handle_response(result, queues, maybe_written) {
                     Ok(BatchOutcome::Acked | BatchOutcome::Split) => {}
                     Ok(BatchOutcome::Retry(failure)) => retry_error = Some(failure),
                     Err(unacked) => rejection = Some(rejection.unwrap_or(unacked)),
                 }
             }
-            for index in partitions {
-                if !results.iter().any(|result| result.index == index) {
+            for (_, index) in tps {
+                if !results.iter().any(|(tp, _)| tp.1 == *index) {
                     let (topic, why) = (&self.topic, "is missing from the Produce response");
                     *maybe_written = true;
                     retry_error = Some(Failure::Unreachable(format!("{topic}-{index} {why}")));
@@ -228,29 +207,15 @@ impl Sender {
         next.unwrap_or(Sequence(0))
     }
 
-    fn request(
+    /// The first queued batch of a partition, with its sequence number.
+    fn next_batch(
         &self,
-        partitions: &[i32],
+        index: i32,
         queues: &BTreeMap<i32, VecDeque<BatchBuilder>>,
-        timeout: Duration,
-    ) -> ProduceRequest {
-        let partitions = partitions.iter().filter_map(|index| {
-            let batch = queues.get(index)?.front()?;
-            let batch = batch.build(self.session.producer, self.sequence(*index));
-            let data = PartitionProduceData::default()
-                .with_index(*index)
-                .with_records(Some(batch.bytes().clone()));
-            Some(data)
-        });
-        let topic = TopicProduceData::default()
-            .with_name(TopicName(str_bytes(&self.topic)))
-            .with_partition_data(partitions.collect());
-        let id = self.session.transactional_id.as_ref();
-        ProduceRequest::default()
-            .with_transactional_id(id.map(|id| TransactionalId(str_bytes(id))))
-            .with_acks(ACKS_ALL)
-            .with_timeout_ms(i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX))
-            .with_topic_data(vec![topic])
+    ) -> PartitionProduceData {
+        let batch = queues.get(&index).and_then(VecDeque::front);
+        let batch = batch.map(|it| it.build(self.session.producer, self.sequence(index)));
+        PartitionProduceData::default().with_records(batch.map(|it| it.bytes().clone()))
     }
 
     fn handle_response(

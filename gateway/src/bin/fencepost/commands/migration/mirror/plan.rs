@@ -2,7 +2,8 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use gateway::client::batches::split;
-use gateway::client::remote::{Bounds, Fetched};
+use gateway::client::fetch::Fetched;
+use gateway::client::remote::Bounds;
 use gateway::client::topics::PartitionId;
 use store_adapter::batch::{Batch, BatchHeader};
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
