@@ -29,15 +29,10 @@ impl Run<'_> {
                 .await?;
             let mut wanted = Vec::new();
             for (topic_partition, it) in offsets {
-                let is_mirror = self
-                    .topics
-                    .get(&topic_partition.0)
-                    .is_some_and(|topic| !topic.is_promoted);
-                let log = self
-                    .copies
-                    .get(topic_partition)
-                    .and_then(|copy| copy.log)
-                    .filter(|_| is_mirror);
+                let topic = self.topics.get(&topic_partition.0);
+                let is_mirror = topic.is_some_and(|topic| !topic.is_promoted);
+                let copy = self.copies.get(topic_partition);
+                let log = copy.and_then(|copy| copy.log).filter(|_| is_mirror);
                 let Some(log) = log else { continue };
                 let (topic, partition) = topic_partition;
                 let offset = it.offset;
