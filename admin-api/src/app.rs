@@ -13,10 +13,13 @@ use crate::views::{TxnViews, Views};
 /// The state that all handlers share.
 #[derive(Clone)]
 pub(crate) struct App {
+    /// The broker's health and metrics.
     pub(crate) views: Arc<dyn Views>,
+    /// The broker's transactions and actions. Also gives access to its data, configs and cluster.
     pub(crate) txns: Arc<dyn TxnViews>,
     pub(crate) tokens: Option<Tokens>,
-    /// There is no token, but record contents and actions need one.
+    /// A token is required but none is configured, so requests for record contents and actions are
+    /// rejected.
     pub(crate) is_restricted: bool,
     pub(crate) invalid_bearer_log: Arc<InvalidTokenLog>,
     pub(crate) invalid_sign_in_log: Arc<InvalidTokenLog>,

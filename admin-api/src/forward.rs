@@ -19,7 +19,8 @@ use crate::queries::forwarded::{ForwardedRequest, ForwardedResponse, copy_header
 use crate::queries::remote::Query;
 use crate::views::Responder;
 
-/// The owner of what the parameters of a path name, if that is another broker.
+/// The broker that owns the transactional ID, group or partition in the path, unless it is this
+/// broker.
 fn other_owner(app: &App, path: &BTreeMap<String, String>) -> Option<i32> {
     let assignment = &app.txns.cluster()?.node().view().assignment;
     let owner = match (path.get("id"), path.get("group")) {
@@ -30,7 +31,8 @@ fn other_owner(app: &App, path: &BTreeMap<String, String>) -> Option<i32> {
     Some(owner.broker.0).filter(|owner| *owner != app.txns.broker())
 }
 
-/// The state keeps this broker's responder alive.
+/// Forwards the request if another broker owns its target. The unused `Arc` keeps alive this
+/// broker's handler for queries from other brokers.
 pub(crate) async fn to_owner(
     State((app, _)): State<(App, Arc<Responder>)>,
     mut request: Request,

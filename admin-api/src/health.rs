@@ -3,7 +3,8 @@
 //! `?verbose` lists every check, and `?exclude=NAME` skips one. Any other parameter is an error. As
 //! in Kubernetes, an unknown check name is only reported, because a deployment's probes may be
 //! older or newer than the broker. A partly failed broker is ready but degraded: taking it out of
-//! service would not help the failed part. Only authorized callers see reasons (`access`).
+//! service would not help the failed part. Only authorized callers see reasons (see
+//! `crate::access`).
 
 use std::fmt::Write;
 use std::sync::Arc;

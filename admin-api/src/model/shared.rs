@@ -118,6 +118,7 @@ pub(crate) struct MarkerEntry {
 impl MarkerEntry {
     /// Converts a marker queue entry.
     pub(crate) fn of(entry: QueuedMarkers, now_ms: i64) -> Self {
+        // `entry.done` holds the transaction's number once its markers are confirmed.
         let mut shown = Self {
             to: entry.to.0,
             producer_id: entry.pid.0,
@@ -204,6 +205,7 @@ pub(crate) struct ProducerIds {
 impl From<BrokerFile<IdBlockFile>> for IdBlock {
     fn from(found: BrokerFile<IdBlockFile>) -> Self {
         let broker = found.broker.0;
+        // Each broker has a range of 2^40 producer IDs. `next_block` counts the reserved ones.
         let first = (i64::from(broker) + 1).saturating_mul(1 << 40);
         let (reserved, error) = match found.content {
             Ok(file) => (Some(file.next_block), None),

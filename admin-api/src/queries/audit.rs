@@ -28,7 +28,9 @@ pub(crate) async fn merged(app: &App, uri: &Uri) -> Result<Audit, Problem> {
 /// This broker's part of the log.
 pub(crate) fn local(app: &App, uri: &Uri) -> Result<Audit, Problem> {
     let mut page = page(uri)?;
+    // Entries name their broker only if the volume has had several brokers at once.
     let is_shared = app.txns.cluster().is_some_and(|it| it.node().is_shared());
+    // `visit` returns the number of older entries that were evicted from memory.
     let forgotten = app.audit.visit(|entry| {
         let mut entry = entry.clone();
         entry.broker = is_shared.then(|| app.txns.broker());

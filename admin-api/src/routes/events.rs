@@ -65,13 +65,16 @@ struct Stream {
     start: Option<String>,
     is_finished: bool,
     connection: Option<Arc<ConnectionState>>,
-    /// Protects the connection from eviction.
+    /// Stops the listener from closing this connection as idle.
     in_flight: Option<InFlightGuard>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Stream {
     /// The new events as text, and whether any were missed. `None` once the broker stops.
+    ///
+    /// A broker that the cursor does not name is read from `default_from`: 0 for its first event,
+    /// `u64::MAX` for new events only.
     async fn pull(&mut self, default_from: u64) -> Option<(String, bool)> {
         let local = local_events(&self.app, &self.cursor, default_from)?;
         let query = Query::Events(self.cursor.clone(), default_from);
@@ -120,7 +123,7 @@ impl Stream {
             // A broker that has joined since the last pull is read from its first event.
             let (text, is_missed) = self.pull(0).await?;
             if is_missed {
-                // Its id resumes at the oldest event that is still kept.
+                // Send only the `reset` event, whose id resumes at the oldest event still kept.
                 self.is_finished = true;
                 return text.split_inclusive("\n\n").next().map(str::to_owned);
             }

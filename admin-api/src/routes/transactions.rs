@@ -86,6 +86,7 @@ pub(crate) async fn history(
     if !(1..=crate::params::PAGE_SIZE_MAX).contains(&limit) {
         return Err(Problem::invalid("limit", "must be between 1 and 1000"));
     }
+    // Pages go back in time. The page token holds the index at which this page ends.
     let before = params.after("history")?;
     let mut read = app.txns.history(&id).await.map_err(Problem::later)?;
     dedup_transitions(&mut read.lines);

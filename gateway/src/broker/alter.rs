@@ -98,6 +98,7 @@ impl Broker {
         if validate_only || configs == served.configs {
             return Ok(());
         }
+        // On a full disk, use the reserved space: this change may lead to reclaiming more.
         self.release_reserve().await;
         let topic = self.catalogue.alter_configs(id, configs).await?;
         self.refresh(topic).await;
@@ -122,6 +123,7 @@ impl Broker {
             let why = format!("the configs of a broker must not exceed {CONFIGS_LEN_MAX} bytes");
             return Err(TopicError::NotDynamic(why));
         }
+        // Erase the values of unknown configs, because they may be secrets.
         topic_config::hide_unknown(&mut configs);
         // Also validate them in isolation: a per-broker override can mask an invalid default.
         let isolated =
@@ -135,6 +137,7 @@ impl Broker {
         if validate_only || configs == current {
             return Ok(());
         }
+        // On a full disk, use the reserved space: this change may lead to reclaiming more.
         self.release_reserve().await;
         self.catalogue.alter_broker_configs(name, configs).await?;
         self.follow_broker_configs().await;

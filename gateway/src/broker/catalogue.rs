@@ -71,7 +71,7 @@ pub trait Catalogue: Send + Sync + Debug + 'static {
     ) -> BoxFuture<'_, Result<(), TopicError>>;
     /// Whether Kafka allows the name.
     fn valid_name(&self, name: &str) -> bool;
-    /// Whether there is a tombstone of this id: the only proof that a topic is gone.
+    /// Whether there is a deletion record for this id: the only proof that a topic is gone.
     fn is_deleted(&self, id: Uuid) -> bool;
     /// Whether a topic of this name exists but its files are corrupt.
     fn is_damaged(&self, name: &str) -> bool;

@@ -10,7 +10,8 @@ use super::Broker;
 pub use crate::config::CleanerConfig;
 use crate::partition::{Compacted, CompactionPass, Partition, TrimError, compact_together};
 
-/// Minimum passes between rolling files for compaction. Each file costs a handle and memory.
+/// Minimum passes between rolls ("seals") of the active file for compaction. Each file costs a
+/// handle and memory.
 const SEAL_EVERY: u32 = 4;
 
 impl Broker {
@@ -35,7 +36,8 @@ impl Broker {
                 let Some(broker) = broker.upgrade() else {
                     return;
                 };
-                // A change that another broker acknowledged may keep these records.
+                // Reload the assignment first: another broker may have acknowledged a config
+                // change that forbids deleting records.
                 if !broker.catch_up().await {
                     continue;
                 }
@@ -80,6 +82,7 @@ impl Broker {
         let mut partitions = compacted.flat_map(|topic| &topic.partitions);
         let unsupported = partitions.find(|partition| {
             let log = partition.id();
+            // For an open log, `settled` is `None` only if the store cannot compact.
             let unsettled = || self.store.settled(log).is_none();
             // Check again: the shard may have opened between the first two calls.
             unsettled() && self.store.bounds(log).is_some() && unsettled()

@@ -40,7 +40,7 @@ pub trait Peers: Send + Sync + Debug + 'static {
         session: Session,
         group: &str,
     ) -> BoxFuture<'static, Result<Option<u64>, TxnError>>;
-    /// As [`Txns::undecided`], merged from all other brokers.
+    /// The pending markers of `producers`: [`Txns::undecided`], merged from all other brokers.
     fn undecided(
         &self,
         producers: &BTreeSet<ProducerId>,
@@ -189,8 +189,8 @@ impl Coordinators {
         }
     }
 
-    /// Queries all coordinators for these producers' undecided transactions. Local state is not
-    /// enough, because a decision may reach other brokers late.
+    /// Queries all coordinators for these producers' decided transactions whose markers may be
+    /// unwritten. Local state is not enough, because a decision may reach other brokers late.
     ///
     /// # Errors
     /// As [`Txns::undecided`]. [`TxnError::CoordinatorNotAvailable`] if no broker responds for some

@@ -68,7 +68,8 @@ pub fn read_file(
     if form == FileFormat::Properties {
         let mut entries = properties::parse(&text).map_err(fail)?.into_iter();
         while let Some((line, key, value)) = entries.next() {
-            // Without backslashes, the lines of a private key would be shown as unknown keys.
+            // Skip the rest of a PEM value that lacks line continuations, or warnings about
+            // unknown configs would print the secret.
             if value.contains("-----BEGIN") && !value.contains("-----END") {
                 let mut rest = entries.clone();
                 if rest.any(|(_, key, _)| key.starts_with("-----END")) {

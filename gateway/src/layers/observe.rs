@@ -1,7 +1,8 @@
 //! Counts and times every request, and gives it a tracing span.
 //!
 //! Latency is measured from the frame's last byte until the response is ready. That may be long
-//! after the first stage, so the timer is passed on to the connection's writer. One layer does all
+//! after the *first stage*, the part of a request that runs in connection order before its response
+//! is awaited. The timer is therefore passed on to the connection's writer. One layer does all
 //! three jobs, because separate layers would read the same clock.
 
 use std::future::Future;
@@ -137,6 +138,7 @@ where
                 Staged::Now(_) | Staged::Later(_) | Staged::Parked(_) => {
                     ordered.timing = Some(timing);
                 }
+                // No response will be written, so the request ends here.
                 Staged::Silent | Staged::Unsaid(_) | Staged::Close(_) => {
                     timing.finish(this.clock.monotonic());
                 }

@@ -16,6 +16,7 @@ pub(crate) struct Access(Option<Restricted>);
 struct Restricted {
     security: Arc<Security>,
     acls: Arc<Acls>,
+    /// Kafka's `allow.everyone.if.no.acl.found`.
     allows_unlisted: bool,
     /// `None` if the client has not authenticated, which denies everything.
     principal: Option<Arc<str>>,
@@ -68,7 +69,8 @@ impl Access {
         self.0.is_some()
     }
 
-    /// Checks without logging or counting a denial: for filters, and the first of two alternatives.
+    /// Checks without logging or counting a denial. Use it to filter a listing, or when a second
+    /// permission may still allow the request.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         let Some(it) = &self.0 else { return true };
         let decide = |client| it.acls.decide(client, operation, (resource, name));

@@ -103,11 +103,13 @@ fn init_existing_id(
     if claim.is_some_and(|claim| !known(claim)) {
         return Decision::Refuse(TxnError::ProducerFenced);
     }
+    // Wait until the previous transaction is complete and its markers are confirmed (`INV-T2`).
     if entry.state.prepared().is_some() || entry.is_gated() {
         return Decision::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions);
     }
     if entry.state == TxnState::Ongoing && !planted(Fault::RejoinWithoutAbort) {
         // Abort first, or the new producer could commit records that the old one wrote.
+        // The coordinator evaluates this request again once the abort is complete.
         let then = AfterPersist::AskAgain(TxnError::ConcurrentTransactions);
         let origin = AbortOrigin {
             cause: Cause::NewSession,

@@ -79,16 +79,20 @@ impl OfflineShard {
         let counters = Arc::new(JournalCounters::default());
         let files = Files::new(Arc::clone(&volume), index, counters);
         let ids = list(&volume, shard).await?;
+        // The lengths at which journal files were sealed.
         let seals = read_seals(&volume, shard).await?;
         let sources = open_sources(&volume, &ids, &seals, &BTreeMap::new()).await?;
+        // Replay starts at the newest file with an intact checkpoint of the shard's logs.
         let base = base_file::find(&sources, None).await?;
         let newest_file =
             newest_file::reject_missing_offline(&volume, shard, &sources, base.file).await?;
+        // A rewritten file no longer records trims and deletions, so it cannot be replayed.
         base_file::reject_rewritten(&sources, &base, newest_file)?;
         let mut replay = Replay::new();
         let mut scans = Vec::new();
         let mut indexes = BTreeMap::new();
         for source in &sources {
+            // An earlier owner's file counts only if a later owner kept it (`is_inherited`).
             let orphan = base.supersedes(source);
             if source.is_unused() || (orphan && !source.is_inherited()) {
                 if !orphan {
@@ -223,7 +227,7 @@ impl OfflineShard {
         reader::next_intact_offset(&self.files, log, offset).await
     }
 
-    #[doc(hidden)] // Released name.
+    #[doc(hidden)] // Old name, kept for compatibility.
     pub async fn behind(&self, id: LogId, offset: i64) -> Option<i64> {
         self.next_intact_offset(id, offset).await
     }

@@ -56,6 +56,7 @@ pub(super) struct OpenedShard {
     pub(super) db: Arc<Db>,
     /// sled's data file, opened so that the writer can sync it.
     pub(super) file: Arc<dyn VolumeFile>,
+    /// Counts group commits outside the database (`INV-S6`).
     pub(super) rounds: CommitCounter,
     pub(super) recovered: Recovered,
 }
@@ -67,9 +68,9 @@ pub(super) struct Recovered {
     pub(super) table: Table,
     /// The number of the last group commit.
     pub(super) last_commit: u64,
-    /// The birth of the next log.
+    /// The next log's creation sequence number.
     pub(super) next_birth: u64,
-    /// Births of deleted logs that still have keys.
+    /// Creation sequence numbers of deleted logs that still have keys.
     pub(super) deleted: BTreeSet<u64>,
     /// Logs that still have batches below the log start offset.
     pub(super) trimmed: BTreeSet<LogId>,
@@ -165,7 +166,7 @@ pub(super) async fn exists(
     Ok(names.iter().any(|entry| entry.name == name))
 }
 
-/// Calls [`sync`] and records a failure in `request.unsynced`.
+/// Calls [`sync`] and records a failure in `request.sync_failed`.
 async fn sync_and_record_failure(request: &OpenRequest<'_>) -> Result<(), StoreError> {
     let synced = sync(request.owned.volume(), request.shard).await;
     request
@@ -355,7 +356,7 @@ impl LogScan<'_> {
         let bounds = self.entry.bounds;
         let is_complete = match self.next {
             Some((next, bytes)) => next == bounds.end && bytes == self.entry.bytes_appended,
-            // Everything was trimmed and swept.
+            // Every batch was trimmed and its key was deleted.
             None => {
                 bounds.start == bounds.end
                     && self.entry.bytes_before_start == self.entry.bytes_appended

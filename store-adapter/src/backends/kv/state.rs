@@ -42,13 +42,13 @@ pub(crate) struct Replace {
     pub(super) epoch: LeaderEpoch,
     /// The log's creation sequence number.
     pub(super) birth: u64,
-    /// The value of [`super::shard::Log::replaced`] when the batches were read.
+    /// The value of [`super::shard::Log::compaction_seq`] when the batches were read.
     pub(super) compaction_seq: u64,
     /// Last offset of the first batch that was read.
     pub(super) first_batch_last: i64,
-    /// The key offset and size of each batch to remove.
+    /// Each batch to remove: the offset in its database key, and its size.
     pub(super) removed: Vec<(i64, u32)>,
-    /// Each batch to insert: the first offset that its entry covers, its metadata and its bytes.
+    /// Each batch to insert: the first offset that its row covers, its metadata and its bytes.
     pub(super) put: Vec<(i64, BatchMeta, Bytes)>,
 }
 
@@ -104,7 +104,7 @@ pub(super) struct Plan<'a> {
 pub(super) struct GroupCommit {
     /// The new state of the changed logs.
     pub(super) changed: Changed,
-    /// Births of logs that are deleted.
+    /// Creation sequence numbers of the logs that are deleted.
     pub(super) deleted: Vec<u64>,
     /// The log that this commit compacts, if any.
     pub(super) replaced: Option<LogId>,
@@ -112,16 +112,16 @@ pub(super) struct GroupCommit {
     pub(super) changes: Changes,
     /// The responses to send once the commit is durable.
     pub(super) pending: Vec<Pending>,
-    /// The next log's birth.
+    /// The next log's creation sequence number.
     pub(super) next_birth: u64,
 }
 
-/// Looks up stored batch entries.
+/// Looks up batch rows: the database stores one row per batch.
 pub(super) trait BatchLookup {
-    /// The base offset and metadata of the last entry that begins at or before `offset`.
+    /// The base offset and metadata of the last row that begins at or before `offset`.
     fn floor(&self, birth: u64, offset: i64) -> Result<Option<(i64, BatchMeta)>, StoreError>;
 
-    /// Bytes of the batches whose entries begin in `from..upto`.
+    /// Bytes of the batches whose rows begin in `from..upto`.
     fn bytes(&self, birth: u64, from: i64, upto: i64) -> Result<u64, StoreError>;
 }
 
@@ -156,6 +156,7 @@ impl<'a> Plan<'a> {
         lookup: &impl BatchLookup,
     ) -> Result<(), StoreError> {
         match queued.command {
+            // The operations of one atomic write.
             Command::Group(ops, reply) => match self.atomic_write(&ops, lookup) {
                 Ok(()) => self.pending.push(Pending::Done(reply)),
                 Err(error @ (StoreError::Corrupt { .. } | StoreError::Offline(_))) => {
@@ -180,6 +181,7 @@ impl<'a> Plan<'a> {
                 Ok(()) => self.pending.push(Pending::Done(reply)),
                 Err(error) => respond(reply, Err(error)),
             },
+            // These need no change to the database in the kv layout.
             Command::Close(reply)
             | Command::Roll(reply)
             | Command::Retain(_, reply)

@@ -14,6 +14,7 @@ impl MemoryStore {
         if log.epoch != Some(rewrite.epoch) {
             return Err(StoreError::Fenced);
         }
+        // `sieve` is the compaction filter. `stands` is false once the compaction should stop.
         if !rewrite.sieve.stands() {
             return Ok(Rewritten::default());
         }
@@ -43,6 +44,7 @@ impl MemoryStore {
         log.batches.extend(last_removed);
         Ok(Rewritten {
             upto: rewrite.upto.min(log.bounds.borrow().end),
+            // No corrupt data was skipped.
             unsifted_upto: None,
             bytes_before,
             bytes_after: log.bytes_below(rewrite.upto),

@@ -202,6 +202,7 @@ impl MemoryStore {
                 break;
             }
             bytes += batch.bytes.len();
+            // With `within`, the limit also applies to the first batch.
             if bytes > max_bytes && (within || !taken.is_empty()) {
                 break;
             }
@@ -225,6 +226,7 @@ impl MemoryStore {
         Ok(found.cloned())
     }
 
+    /// Lists offset ranges from `from` on, until they total `min_bytes`.
     fn pieces_of(&self, id: LogId, from: i64, min_bytes: u64) -> Result<Vec<Piece>, StoreError> {
         let batches = self.read_log(id, from, usize::MAX, i64::MAX, false)?;
         let mut pieces = Vec::new();
@@ -390,6 +392,7 @@ impl LogStore for MemoryStore {
     }
 
     fn settled(&self, id: LogId) -> Option<i64> {
+        // There is no active file, so the whole log can be compacted.
         self.bounds(id).map(|bounds| bounds.end)
     }
 

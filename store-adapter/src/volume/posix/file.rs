@@ -140,6 +140,7 @@ impl VolumeFile for PosixFile {
     fn occupy(&self, len: u64) -> VolumeFuture<'_, ()> {
         blocking(move || {
             let occupied = match system::reserve(&self.file.fd, len.max(1)) {
+                // The file system cannot reserve space, so write the bytes.
                 Ok(false) => system::fill(&self.file.fd, len),
                 reserved => reserved.map(drop),
             };

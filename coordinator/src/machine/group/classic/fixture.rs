@@ -56,7 +56,8 @@ impl Fixture {
         self.group.join(&self.config, join, &mut unique, self.now)
     }
 
-    /// Joins without the `MEMBER_ID_REQUIRED (79)` round trip. Panics unless the request is parked.
+    /// Joins without the `MEMBER_ID_REQUIRED (79)` round trip. Panics unless the request waits for
+    /// the rebalance. The token identifies the pending request.
     pub(super) fn join_v2(&mut self, join: Join) -> (Token, Effects) {
         let join = Join {
             requires_member_id: false,

@@ -1,4 +1,5 @@
-//! Serves reads: finds extents in the index; [`Extractor`] validates their frames.
+//! Serves reads: finds extents in the index; [`Extractor`] validates their frames. An extent is a
+//! byte range of a file that holds consecutive batches of one log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -59,7 +60,7 @@ pub(crate) enum Job {
     Read(Arc<Log>, ReadRange, Reply<Vec<FetchedBatch>>),
     /// Finds the first batch, from an offset on, that reaches a timestamp.
     Find(Arc<Log>, i64, i64, Reply<Option<StoredBatch>>),
-    /// Lists pieces from an offset on, until they total the given number of bytes.
+    /// Lists offset ranges from an offset on, until they total the given number of bytes.
     Pieces(Arc<Log>, i64, u64, Reply<Vec<Piece>>),
 }
 
@@ -231,6 +232,7 @@ async fn read_from(
     }
     let bytes = read_at(files, (file, &opened), position, len).await?;
     Extractor::new(log.id, file.seed(), position, &bytes).extract(state);
+    // Record the verified frames, so that later reads can send them from the file.
     opened.mark(state.marks.drain(..));
     let (before, count) = before;
     let new = state.batches.get_mut(count..).unwrap_or_default();
@@ -238,12 +240,15 @@ async fn read_from(
     if state.next == before && !state.is_full() {
         // A rewrite omits batches below the log start offset, which may have advanced.
         bounds_for(log, state.next)?;
+        // The file is unchanged and is not being replaced, so the batch is missing.
         if files.version(file) == (version, false) {
             return Err(corrupt(files, file, position, state.next));
         }
         // The file was rewritten, so the batch has moved.
         state.retries += 1;
         if state.retries > RETRIES_MAX {
+            // After a replacement with an unknown outcome, readers keep the old handle,
+            // so the batch cannot have moved.
             return Err(if files.is_in_doubt(file) {
                 corrupt(files, file, position, state.next)
             } else {
@@ -311,7 +316,8 @@ enum ReadPlan {
     Missing,
 }
 
-/// Chooses the byte range to read. It ends where `pays` finds extents that can be sent unread.
+/// Chooses the byte range to read. It ends before extents that, according to `zero_copy`, can be
+/// sent straight from the file.
 fn plan_read(
     extents: &[Extent],
     state: &ReadState,
