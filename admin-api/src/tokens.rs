@@ -47,10 +47,11 @@ impl Token {
         Ok(Self(text.into()))
     }
 
-    /// Whether `shown` equals the token. The time taken depends only on the length of `shown`.
+    /// Whether `presented` equals the token. The time taken depends only on the length of
+    /// `presented`.
     pub(crate) fn matches(&self, presented: &str) -> bool {
         // `ct_eq` returns early on slices of different lengths, which would reveal the token's
-        // length. Repeat or truncate the token to the length of `shown` first.
+        // length. Repeat or truncate the token to the length of `presented` first.
         let resized: Vec<u8> = self.0.bytes().cycle().take(presented.len()).collect();
         let same_length = self.0.len().ct_eq(&presented.len());
         (same_length & resized.ct_eq(presented.as_bytes())).into()

@@ -90,7 +90,7 @@ impl Remote {
         RetryTimer::start(&self.client).deadline
     }
 
-    /// Retries `ask` while it loses its connection.
+    /// Retries `send` while it loses its connection.
     pub async fn with_retries<T>(
         &mut self,
         send: impl AsyncFn(&mut Client) -> Result<T, ClientError>,

@@ -18,7 +18,7 @@ pub struct Outline {
     pub start_ms: Option<i64>,
 }
 
-/// Summarizes an entry by the same rules as [`shown`].
+/// Summarizes an entry by the same rules as [`view_of`].
 pub fn outline(entry: &TxnEntry) -> Outline {
     let (pid, epoch, state) = match pending_decision(entry) {
         // No new transaction begins while markers are pending (`INV-T2`), so this is the latest.

@@ -351,7 +351,7 @@ impl Slot {
         self.notify();
     }
 
-    /// Removes and returns the pending changes; if `taken`, only those of the in-flight write.
+    /// Removes and returns the pending changes, or only those of the in-flight write.
     fn take_pending(&mut self, only_in_flight: bool) -> BTreeMap<Arc<str>, Pending> {
         let all = std::mem::take(&mut self.pending).into_iter();
         let (out, left) = all.partition(|(_, pending)| pending.in_flight || !only_in_flight);

@@ -223,7 +223,7 @@ impl Files {
     }
 
     /// Pins a handle of the current version for readers, before a rewritten copy replaces the file.
-    /// Until [`Files::swap_done`], [`Files::unsure`] or [`Files::swap_failed`] ends the
+    /// Until [`Files::swap_done`], [`Files::swap_in_doubt`] or [`Files::swap_failed`] ends the
     /// replacement, any deletion of the file is deferred to the caller.
     pub(crate) async fn begin_swap(&self, id: FileId) -> Result<(), VolumeError> {
         let opened = self.opened(id).await?;

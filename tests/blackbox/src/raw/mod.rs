@@ -82,7 +82,7 @@ impl RawClient {
         })
     }
 
-    /// Bounds every later wait on this connection by `patience`.
+    /// Bounds every later wait on this connection by `limit`.
     #[must_use]
     pub fn with_timeout(mut self, limit: Duration) -> Self {
         self.writer.timeout = limit;

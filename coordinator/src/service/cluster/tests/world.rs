@@ -322,7 +322,7 @@ impl Site {
         }
     }
 
-    /// Starts a broker as the process `group`; `None` if it hangs.
+    /// Starts a broker as the given process; `None` if it hangs.
     pub(super) fn try_start(
         &self,
         process_id: ProcessId,

@@ -316,7 +316,7 @@ enum Tool {
     Ours,
 }
 
-/// Both commands plan the same reset, and executing it with `who` commits the planned offsets.
+/// Both commands plan the same reset, and executing it with `executor` commits the planned offsets.
 fn reset_agrees(
     fixture: &Fixture,
     scope: &[&str],

@@ -21,7 +21,7 @@ use crate::kit;
 
 const COMPACT: &str = "-c cleanup.policy=compact";
 
-/// As [`super::two`], with the source behind a proxy.
+/// As [`super::source_and_target`], with the source behind a proxy.
 fn proxied() -> (Node, Arc<Proxy>, Node, String, String) {
     let (source, target) = (Node::start(), Node::start());
     let proxy = Proxy::start(&source.address);
