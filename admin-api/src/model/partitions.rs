@@ -61,7 +61,7 @@ pub(crate) struct Remedy {
     /// Method and path of the HTTP request to send.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) request: Option<String>,
-    /// Body of that request. Replace `REASON_BODY` with a reason for the audit log.
+    /// Body of that request. Replace `WHY` with a reason for the audit log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) body: Option<String>,
     /// The `fencepost` command to run.
