@@ -1,7 +1,7 @@
 //! Runs a command against an embedded broker that loses its first Produce response:
 //!
 //! ```text
-//! cargo run --example embed -- sh -c 'echo hello | kcat -P -b "$BOOTSTRAP_SERVERS" -t greetings'
+//! cargo run --example embed -- sh -c 'echo hello | kcat -P -E -b "$BOOTSTRAP_SERVERS" -t demo'
 //! ```
 
 #![allow(clippy::print_stdout, reason = "an example's output")]
