@@ -96,7 +96,7 @@ pub(crate) async fn flips(_: Layout) {
             }));
         }
     }
-    println!("15 kv: {rejections} flips refused, the others changed nothing");
+    println!("15 kv: {rejections} flips rejected, the others changed nothing");
 }
 
 /// Truncates files at seeded lengths, deletes them, or replaces the database with a stale copy.

@@ -80,7 +80,7 @@ pub(crate) async fn failing_syncs_and_a_full_disk(layout: Layout) {
     let inode = || fs::metadata(&database).unwrap().ino();
     let before = inode();
     stores::try_open(&store, 4).await.unwrap();
-    assert_ne!(inode(), before, "the database was not written anew");
+    assert_ne!(inode(), before, "the database was not rewritten");
     assert_eq!(stores::check(&store, 0).await.unwrap(), bounds);
     stores::close(store).await;
 }

@@ -255,7 +255,7 @@ async fn crash_at_any_rewrite_step_loses_nothing() {
             break;
         }
     }
-    report(&format!("{crashes} crashes while files were written anew"));
+    report(&format!("{crashes} crashes while files were rewritten"));
     assert!(crashes > 40, "{crashes}");
 }
 

@@ -122,7 +122,7 @@ pub(super) async fn produce(shared: Shared) -> Result<()> {
         let response = client
             .call::<ProduceRequest>(&request, PRODUCE_VERSION)
             .await?;
-        match produce_result(&response).context("no answer")? {
+        match produce_result(&response).context("no response")? {
             (0, base) => {
                 let result = shared.ledger.lock().compacted.confirm(number, base);
                 shared.record_violation(result)?;

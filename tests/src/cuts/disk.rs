@@ -162,7 +162,7 @@ impl Helper {
             stdout,
         };
         let reply = read_line(&mut helper.stdout, TIMEOUT)?;
-        ensure!(reply == "ready", "the helper said {reply}");
+        ensure!(reply == "ready", "the helper printed {reply}");
         Ok(helper)
     }
 }

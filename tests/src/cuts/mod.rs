@@ -392,7 +392,7 @@ async fn read_partition(
     let mut next = 0;
     while next < end {
         let responses = fetch::fetch(client, topic, &[(partition, next)], 0, 8 << 20).await?;
-        let response = responses.first().context("no answer")?;
+        let response = responses.first().context("no response")?;
         ensure!(
             response.error_code == 0,
             "{topic}-{partition} at {next}: {}",

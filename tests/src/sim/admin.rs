@@ -82,7 +82,9 @@ pub(crate) async fn create(client: &Client, connection: &Connection, name: &str)
     let request = ApiRequest::CreateTopics(Box::new(request));
     let response = client.call(connection, request, 7).await?;
     let ApiResponse::CreateTopics(response) = response else {
-        client.history.violation("another answer to CreateTopics");
+        client
+            .history
+            .violation("unexpected response to CreateTopics");
         return None;
     };
     let result = response.topics.first()?;
@@ -97,7 +99,7 @@ pub(crate) async fn create(client: &Client, connection: &Connection, name: &str)
         Some(ResponseError::TopicAlreadyExists) => {}
         Some(error) if error.is_retriable() => {}
         Some(error) => {
-            let message = format!("CreateTopics {name} was answered with {error:?}");
+            let message = format!("CreateTopics {name} returned {error:?}");
             client.history.violation(&message);
         }
     }
@@ -124,7 +126,9 @@ async fn delete(client: &Client, connection: &Connection) -> Option<i16> {
     let request = ApiRequest::DeleteTopics(Box::new(request));
     let response = client.call(connection, request, 6).await?;
     let ApiResponse::DeleteTopics(response) = response else {
-        client.history.violation("another answer to DeleteTopics");
+        client
+            .history
+            .violation("unexpected response to DeleteTopics");
         return None;
     };
     let code = response.responses.first()?.error_code;
@@ -137,7 +141,7 @@ async fn delete(client: &Client, connection: &Connection) -> Option<i16> {
         Some(ResponseError::UnknownTopicId) => {}
         Some(error) if error.is_retriable() => {}
         Some(error) => {
-            let message = format!("DeleteTopics {name} was answered with {error:?}");
+            let message = format!("DeleteTopics {name} returned {error:?}");
             client.history.violation(&message);
         }
     }

@@ -62,7 +62,7 @@ pub(crate) async fn check(client: &Client) -> Result<(), Failure> {
     let known: BTreeSet<_> = targets.iter().map(|target| target.id).collect();
     for tp in client.history.partitions() {
         if !known.contains(&tp.0) && !client.history.may_be_deleted(tp.0) {
-            let message = format!("{tp:?} is gone, and nobody deleted its topic");
+            let message = format!("{tp:?} is gone, and no client deleted its topic");
             client.history.violation(&message);
         }
     }
@@ -77,7 +77,7 @@ async fn check_topics(
 ) -> Result<(Vec<Target>, BTreeSet<TopicPartition>), Failure> {
     let mut offline = BTreeSet::new();
     let listed = client.metadata(connection, None, false).await;
-    let listed = listed.ok_or("no answer to Metadata")?;
+    let listed = listed.ok_or("no response to Metadata")?;
     let mut targets = Vec::new();
     for topic in &listed {
         admin::record_topic(client, topic);
@@ -140,13 +140,13 @@ pub(crate) async fn read_log(
         let request = fetch_request(&BTreeMap::from([(tp, next)]), 0, -1, isolation, 0);
         let response = client.call(connection, request, 13).await;
         let Some(ApiResponse::Fetch(reply)) = response else {
-            return Err(format!("no answer to a read of {tp:?}"));
+            return Err(format!("no response to a read of {tp:?}"));
         };
         let partition = reply
             .topics
             .first()
             .and_then(|topic| topic.partitions.first());
-        let partition = partition.ok_or("an empty answer to Fetch")?;
+        let partition = partition.ok_or("an empty response to Fetch")?;
         match ResponseError::try_from_code(partition.error_code) {
             None => {}
             Some(ResponseError::OffsetOutOfRange)
@@ -247,7 +247,7 @@ fn check_against_history(client: &Client, tp: TopicPartition, log: &Log) {
         let is_complete = log.start == 0 && !history.compacts();
         if batch.first.tp == tp && history.durable() && is_complete && !justified {
             history.violation(&format!(
-                "{batch:?} was next and was refused as out of order"
+                "{batch:?} was next and was rejected as out of order"
             ));
         }
     }
@@ -357,7 +357,7 @@ async fn probe(
     batch: BatchId,
 ) -> Result<(), Failure> {
     let producer_id = client.history.producer_id(batch.first.session);
-    let producer_id = producer_id.ok_or("a session that nobody began")?;
+    let producer_id = producer_id.ok_or("a session that no client began")?;
     let spec = BatchSpec {
         producer_id,
         producer_epoch: 0,
@@ -372,13 +372,13 @@ async fn probe(
     let request = produce_request(target, true, batch.first.tp.1, &spec.build());
     let response = client.call(connection, request, 13).await;
     let Some(ApiResponse::Produce(response)) = response else {
-        return Err("no answer to Produce".to_owned());
+        return Err("no response to Produce".to_owned());
     };
     let partition = response
         .responses
         .first()
         .and_then(|topic| topic.partition_responses.first());
-    let partition = partition.ok_or("an empty answer to Produce")?;
+    let partition = partition.ok_or("an empty response to Produce")?;
     let expected = model.expect(producer_id, batch.first.sequence, batch.count);
     let (code, offset) = (partition.error_code, partition.base_offset);
     let is_expected = match expected {
@@ -389,7 +389,7 @@ async fn probe(
     };
     if !is_expected {
         client.history.violation(&format!(
-            "{batch:?} of {producer_id} was answered with {code} at {offset}; the log says \
+            "{batch:?} of {producer_id} returned {code} at {offset}; the log says \
              {expected:?}"
         ));
     }

@@ -142,7 +142,7 @@ impl Client {
             .with_topics(vec![topic]);
         let request = ApiRequest::ListOffsets(Box::new(request));
         let ApiResponse::ListOffsets(response) = self.call(connection, request, 7).await? else {
-            self.history.violation("another answer to ListOffsets");
+            self.history.violation("unexpected response to ListOffsets");
             return None;
         };
         let found = response.topics.first()?.partitions.first()?;
@@ -216,7 +216,7 @@ fn read_batch(header: BatchHeader, bytes: &[u8]) -> Result<ReadBatch, String> {
     for record in Records::new(&header, body).map_err(|error| format!("{error:?}"))? {
         let record = record.map_err(|error| format!("{error:?}"))?;
         let id = record.value.and_then(RecordId::read);
-        ids.push(id.ok_or("a record that nobody sent")?);
+        ids.push(id.ok_or("a record that no client sent")?);
         offsets.push(header.base_offset + i64::from(record.offset_delta));
     }
     Ok(ReadBatch {

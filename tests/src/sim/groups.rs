@@ -439,7 +439,9 @@ async fn await_commit(client: &Client, ledger: &Ledger, sent: Sent) -> Option<i1
         ..
     } = sent;
     let ApiResponse::OffsetCommit(response) = client.await_response(sent.response).await? else {
-        client.history.violation("another answer to OffsetCommit");
+        client
+            .history
+            .violation("unexpected response to OffsetCommit");
         return None;
     };
     let code = response.topics.first()?.partitions.first()?.error_code;
@@ -456,7 +458,7 @@ async fn await_commit(client: &Client, ledger: &Ledger, sent: Sent) -> Option<i1
         STALE_MEMBER_EPOCH if key.0 == consumers::GROUP => {}
         code if RETRIABLE.contains(&code) => {}
         code => {
-            let message = format!("OffsetCommit {key:?} was answered with {code}");
+            let message = format!("OffsetCommit {key:?} returned {code}");
             client.history.violation(&message);
         }
     }
@@ -486,7 +488,9 @@ async fn fetch_offset(
     let newest = || client.net.is_owner(connection.server, &duty);
     let trusted = newest();
     let ApiResponse::OffsetFetch(response) = client.call(connection, request, 7).await? else {
-        client.history.violation("another answer to OffsetFetch");
+        client
+            .history
+            .violation("unexpected response to OffsetFetch");
         return None;
     };
     let found = response.topics.first().and_then(|t| t.partitions.first());
@@ -503,7 +507,7 @@ async fn fetch_offset(
         }
         (code, _) if RETRIABLE.contains(&code) => None,
         (code, _) => {
-            let message = format!("OffsetFetch {key:?} was answered with {code}");
+            let message = format!("OffsetFetch {key:?} returned {code}");
             client.history.violation(&message);
             None
         }
@@ -531,7 +535,7 @@ async fn delete(client: &Client, ledger: &Ledger, connection: &Connection, group
         GROUP_ID_NOT_FOUND => {}
         code if RETRIABLE.contains(&code) => ledger.deleted(group, false),
         code => {
-            let message = format!("DeleteGroups {group} was answered with {code}");
+            let message = format!("DeleteGroups {group} returned {code}");
             client.history.violation(&message);
         }
     }
@@ -664,7 +668,7 @@ async fn run_generation(
             .with_member_id(member.id.clone());
         let request = ApiRequest::Heartbeat(Box::new(request));
         let ApiResponse::Heartbeat(response) = client.call(connection, request, 4).await? else {
-            client.history.violation("another answer to Heartbeat");
+            client.history.violation("unexpected response to Heartbeat");
             return None;
         };
         match response.error_code {
@@ -676,7 +680,7 @@ async fn run_generation(
             }
             code if RETRIABLE.contains(&code) => return None,
             code => {
-                let message = format!("Heartbeat was answered with {code}");
+                let message = format!("Heartbeat returned {code}");
                 client.history.violation(&message);
                 return None;
             }
@@ -727,7 +731,7 @@ async fn join(
         .with_protocols(vec![protocol]);
     let request = ApiRequest::JoinGroup(Box::new(request));
     let ApiResponse::JoinGroup(response) = client.call(connection, request, 9).await? else {
-        client.history.violation("another answer to JoinGroup");
+        client.history.violation("unexpected response to JoinGroup");
         return None;
     };
     match response.error_code {
@@ -747,7 +751,7 @@ async fn join(
         REBALANCE_IN_PROGRESS => Some(None),
         code if RETRIABLE.contains(&code) => None,
         code => {
-            let message = format!("JoinGroup was answered with {code}");
+            let message = format!("JoinGroup returned {code}");
             client.history.violation(&message);
             None
         }
@@ -781,7 +785,7 @@ async fn sync(
         .with_assignments(assignments.collect());
     let request = ApiRequest::SyncGroup(Box::new(request));
     let ApiResponse::SyncGroup(response) = client.call(connection, request, 5).await? else {
-        client.history.violation("another answer to SyncGroup");
+        client.history.violation("unexpected response to SyncGroup");
         return None;
     };
     match response.error_code {
@@ -797,7 +801,7 @@ async fn sync(
         }
         code if RETRIABLE.contains(&code) => None,
         code => {
-            let message = format!("SyncGroup was answered with {code}");
+            let message = format!("SyncGroup returned {code}");
             client.history.violation(&message);
             None
         }
@@ -836,7 +840,7 @@ pub(crate) async fn check(client: &Client, ledger: &Ledger) -> Result<(), String
             }
             tries += 1;
             if tries > 200 {
-                return Err(format!("no answer to OffsetFetch for {key:?}"));
+                return Err(format!("no response to OffsetFetch for {key:?}"));
             }
             client.pause(5, 50).await;
         }

@@ -391,7 +391,7 @@ async fn write(
         settled.add();
         net.delay(&env).await;
         if net.should_fail(net.rates.lose_response) {
-            net.world.note("connection broke before an answer");
+            net.world.note("connection broke before a response");
             return;
         }
         // The client may have stopped waiting.

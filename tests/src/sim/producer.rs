@@ -232,7 +232,9 @@ impl Producer {
         response: &ApiResponse,
     ) -> Verdict {
         let ApiResponse::Produce(response) = response else {
-            self.client.history.violation("another answer to Produce");
+            self.client
+                .history
+                .violation("unexpected response to Produce");
             return Verdict::NewSession;
         };
         let partition = response
@@ -240,7 +242,9 @@ impl Producer {
             .first()
             .and_then(|topic| topic.partition_responses.first());
         let Some(partition) = partition else {
-            self.client.history.violation("an empty answer to Produce");
+            self.client
+                .history
+                .violation("an empty response to Produce");
             return Verdict::NewSession;
         };
         let tp = batch.first.tp;
@@ -272,7 +276,7 @@ impl Producer {
                 elsewhere: error == ResponseError::NotLeaderOrFollower,
             },
             Some(error) => {
-                let message = format!("{batch:?} was answered with {code} ({error:?})");
+                let message = format!("{batch:?} returned {code} ({error:?})");
                 self.client.history.violation(&message);
                 Verdict::NewSession
             }

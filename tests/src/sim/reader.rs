@@ -102,7 +102,7 @@ impl Reader {
                 let Some(offset) = offsets.get_mut(&tp) else {
                     self.client
                         .history
-                        .violation("an answer for what was not asked");
+                        .violation("a response for a partition that was not requested");
                     continue;
                 };
                 match ResponseError::try_from_code(partition.error_code) {
@@ -170,7 +170,7 @@ impl Reader {
             return;
         }
         history.violation(&format!(
-            "a read of {tp:?} from {offset} was answered with {error:?} by {}",
+            "a read of {tp:?} from {offset} returned {error:?} by {}",
             connection.server
         ));
     }

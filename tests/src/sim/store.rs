@@ -114,7 +114,7 @@ impl Writer {
                     }
                 }
             }
-            self.disk.fault_point("store answers", false).await;
+            self.disk.fault_point("store responds", false).await;
             for (outcome, reply) in outcomes {
                 reply.send(outcome).unwrap_or_default();
             }

@@ -479,7 +479,7 @@ async fn compact_shared_files(handle: &tokio::runtime::Handle, budget: usize) {
     assert!(files > 3, "{files}");
     // No file is rewritten twice, and the new active file is not rewritten.
     let written = counters.rewrites.load(Ordering::SeqCst);
-    assert!(written > 0, "nothing was written anew");
+    assert!(written > 0, "nothing was rewritten");
     assert!(
         written < u64::try_from(files).unwrap(),
         "{written} of {files}"
@@ -904,7 +904,7 @@ impl History {
         for (offset, key, value) in all.iter().chain(&committed) {
             let sent = sent
                 .get(offset)
-                .unwrap_or_else(|| panic!("nobody sent {offset}"));
+                .unwrap_or_else(|| panic!("no client sent {offset}"));
             assert_eq!((key, value), (&sent.key, &sent.value), "offset {offset}");
         }
         for (offset, ..) in &committed {

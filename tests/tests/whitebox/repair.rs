@@ -106,7 +106,7 @@ async fn produce(broker: &Arc<Broker>, topic: &str, sequence: i32) -> (i16, i64)
         panic!("{staged:?}");
     };
     let ApiResponse::Produce(response) = pending.await else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let partition = &response.responses[0].partition_responses[0];
     (partition.error_code, partition.base_offset)

@@ -663,7 +663,7 @@ async fn check_and_the_broker_agree_on_corruption() {
                 let more = check_detected && name.starts_with("__store/");
                 assert!(
                     check_detected == broker_detected || more,
-                    "{name} of {} bytes with {what:?}, kv: {kv}: the broker says \
+                    "{name} of {} bytes with {what:?}, kv: {kv}: the broker reports \
                      {broker_detected}, check {check_detected}: {stderr}",
                     content.len()
                 );

@@ -398,7 +398,7 @@ async fn produce_result(staged: Staged<ApiResponse>) -> (i16, i64) {
         panic!("{staged:?}");
     };
     let ApiResponse::Produce(response) = pending.await else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     let partition = &response.responses[0].partition_responses[0];
     (partition.error_code, partition.base_offset)
@@ -611,10 +611,10 @@ async fn producer_waiting_for_its_coordinator_blocks_no_other() {
         ..connection.clone()
     };
     let Staged::Later(ended) = one.running.broker.call(&connection_v5, other_ends).await else {
-        panic!("ended at once");
+        panic!("completed immediately");
     };
     let ApiResponse::EndTxn(ended) = ended.await else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     assert_eq!(ended.error_code, 0);
     assert_eq!(markers(&leader).await, [(1, true, Some(1))]);
@@ -676,7 +676,7 @@ async fn dependent_requests_keep_their_order_on_a_connection() {
             panic!("{staged:?}");
         };
         let ApiResponse::Produce(response) = pending.await else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         let topics = response.responses.iter();
         let partitions = topics.map(|topic| &topic.partition_responses[0]);
@@ -699,7 +699,7 @@ async fn dependent_requests_keep_their_order_on_a_connection() {
     };
     let ends = ApiRequest::EndTxn(Box::new(ends));
     let Staged::Later(ended) = broker.call(&connection_v5, ends).await else {
-        panic!("ended at once");
+        panic!("completed immediately");
     };
     let next = at_epoch(slow, slow.epoch.0 + 1);
     let mut begins = Box::pin(one.submit_produce(&connection, Some("slow"), "a", (next, 0)));
@@ -710,7 +710,7 @@ async fn dependent_requests_keep_their_order_on_a_connection() {
     assert_eq!(produce_result(overtaking).await, (0, 2));
     one.faults.stalled.send_replace(None);
     let ApiResponse::EndTxn(ended) = ended.await else {
-        panic!("another answer");
+        panic!("unexpected response");
     };
     assert_eq!((ended.error_code, ended.producer_epoch), (0, next.epoch.0));
     // The batch is appended after the marker.

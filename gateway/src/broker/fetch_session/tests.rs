@@ -98,7 +98,7 @@ fn unchanged_partitions_are_omitted_and_served_ones_move_last() {
     for partition in 0..3 {
         assert!(
             cache.answer(7, &key(partition), idle(5)),
-            "the first answer names all"
+            "the first response names all"
         );
     }
     cache.plan(request(7, 1, &[]), 0, 0).unwrap();
@@ -127,7 +127,7 @@ fn unchanged_partitions_are_omitted_and_served_ones_move_last() {
     assert!(cache.answer(7, &key(2), failed));
     assert!(
         cache.answer(7, &key(2), idle(6)),
-        "the first answer after an error names it"
+        "the first response after an error names it"
     );
 }
 

@@ -713,7 +713,7 @@ async fn service_may_skip_the_response_close_or_panic() {
             .unwrap()
             .correlation_id,
         2,
-        "1 has no answer"
+        "1 has no response"
     );
     client.write_all(&heartbeat(3)).await.unwrap();
     let reason = CloseReason::UnacknowledgedError(3);
@@ -733,7 +733,7 @@ async fn service_may_skip_the_response_close_or_panic() {
     kit.next_staged().await.send(succeed).unwrap();
     kit.next_call().await.respond();
     let response = kit::read_response(&mut client).await.unwrap();
-    assert_eq!(response.correlation_id, 3, "1 and 2 have no answer");
+    assert_eq!(response.correlation_id, 3, "1 and 2 have no response");
     fail.send(CloseReason::UnacknowledgedError(47)).unwrap();
     assert!(kit::read_response(&mut client).await.is_none());
 

@@ -216,7 +216,7 @@ impl Broker {
                 let (expected, actual) = (self.address.to_string(), gateway.address());
                 ensure!(
                     expected == actual,
-                    "told to serve {expected}, serves {actual}"
+                    "configured to serve {expected}, serves {actual}"
                 );
             }
             Node::Cluster(cluster, _) => return cluster.await_takeover().and(cluster.heal()),
@@ -230,7 +230,7 @@ impl Broker {
         let mut probe = WatermarkClient::new(self.address, "probe");
         while let Err(error) = probe.latest() {
             deadline
-                .check("the broker's first answer")
+                .check("the broker's first response")
                 .map_err(|late| late.context(error))?;
             pause(POLL_INTERVAL);
         }

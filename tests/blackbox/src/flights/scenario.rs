@@ -126,7 +126,7 @@ fn await_watermarks(target: Target<'_>, deadline: Deadline) -> anyhow::Result<Wa
     loop {
         match client.latest() {
             Ok(ends) => return Ok(ends),
-            Err(error) => deadline.check("an answer to ListOffsets").context(error)?,
+            Err(error) => deadline.check("a response to ListOffsets").context(error)?,
         }
         pause(POLL_INTERVAL);
     }

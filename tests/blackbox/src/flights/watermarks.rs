@@ -103,7 +103,7 @@ fn exchange(connection: &mut TcpStream, request: &[u8]) -> anyhow::Result<Bytes>
     let len = usize::try_from(u32::from_be_bytes(len))?;
     ensure!(
         len <= RESPONSE_LEN_MAX,
-        "an answer of {len} bytes to ListOffsets"
+        "a response of {len} bytes to ListOffsets"
     );
     let mut response = vec![0; len];
     connection.read_exact(&mut response)?;

@@ -103,7 +103,7 @@ pub fn verify<'a>(
         );
         ensure!(
             !all_commits_known || *start == 0 || attempts.contains(&(*partition, *start)),
-            "{}: partition {partition}: began at {start}, which nobody committed",
+            "{}: partition {partition}: began at {start}, which no member committed",
             member_label(members, run.member)
         );
     }
@@ -318,7 +318,7 @@ mod tests {
         let early = "assigned 20 0\nrecord 0 0 a\nrecord 0 1 b\nrecord 0 2 c\n";
         assert!(verdict(&[FIRST, early]).is_ok());
         let strange = broken("assigned 30 0\nrecord 0 2 c\n");
-        assert!(strange.contains("which nobody committed"), "{strange}");
+        assert!(strange.contains("which no member committed"), "{strange}");
         let short = broken("assigned 30 0\nrecord 0 1 b\n");
         assert!(short.contains("read up to 2"), "{short}");
         let gap = verdict(&["assigned 1 0\nrecord 0 0 a\nrecord 0 2 c\n"]).unwrap_err();

@@ -44,7 +44,7 @@ pub struct Args {
     /// Topic; a run that writes creates it unless it exists.
     #[arg(long, default_value = "loadgen")]
     pub topic: String,
-    /// Partitions of the topic; `fetch` reads the first so many of those that there are.
+    /// Partitions of the topic; `fetch` reads at most this many.
     #[arg(long, default_value_t = 1)]
     pub partitions: i32,
     /// `fetch` reads only the last of those partitions.
@@ -95,13 +95,13 @@ pub struct Args {
     /// Begin again at the start of the log when a fetching run reaches its end.
     #[arg(long)]
     pub repeat: bool,
-    /// Fetch: most bytes in an answer.
+    /// Fetch: maximum bytes per response.
     #[arg(long, default_value_t = 52_428_800)]
     pub max_bytes: i32,
-    /// Fetch: most bytes of one partition in an answer.
+    /// Fetch: maximum bytes per partition in a response.
     #[arg(long, default_value_t = 1_048_576)]
     pub partition_max_bytes: i32,
-    /// Fetch: least bytes before an answer.
+    /// Fetch: minimum bytes per response.
     #[arg(long, default_value_t = 1)]
     pub min_bytes: i32,
     /// Fetch: longest wait of the broker, in ms.
@@ -110,7 +110,7 @@ pub struct Args {
     /// Fetch: check the CRC of every batch.
     #[arg(long)]
     pub verify: bool,
-    /// Transact: transactional ids, dealt out to the connections.
+    /// Transact: transactional ids, spread over the connections.
     #[arg(long, default_value_t = 1)]
     pub ids: usize,
     /// Transact: the ids are this, a hyphen, and a number that grows by --id-step from 0 on.
@@ -119,7 +119,7 @@ pub struct Args {
     /// Transact: see --id-prefix.
     #[arg(long, default_value_t = 1)]
     pub id_step: usize,
-    /// Transact: dialect, 1 or 2.
+    /// Transact: transaction protocol version, 1 or 2.
     #[arg(long, default_value_t = 2)]
     pub transaction_version: u8,
     /// Transact: records of a transaction.
@@ -128,7 +128,7 @@ pub struct Args {
     /// Transact: transactions per second of all ids together; without it, full speed.
     #[arg(long)]
     pub rate: Option<f64>,
-    /// Transact: ms before a request is sent again that was told to come again.
+    /// Transact: backoff after a retriable error, in ms.
     #[arg(long, default_value_t = 5)]
     pub retry_ms: u64,
     /// Print a line when everything is prepared, and begin at the next line of standard input.

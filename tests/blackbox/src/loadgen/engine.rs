@@ -83,7 +83,7 @@ pub(super) fn drive<P: Peer>(peers: &mut [P], limits: &Limits, tally: &mut Tally
             return Ok(());
         }
         if now.duration_since(last_response) > limits.stall {
-            bail!("no answer for {:?}", limits.stall);
+            bail!("no response for {:?}", limits.stall);
         }
         poller.wait(&mut ready, due, now)?;
         for event in ready.drain(..) {

@@ -150,12 +150,15 @@ impl Peer for Fetcher {
     }
 
     fn on_response(&mut self, frame: Range<usize>, now: Instant, tally: &mut Tally) -> Result<()> {
-        let since = self.sent.take().context("an answer to nothing")?;
+        let since = self
+            .sent
+            .take()
+            .context("a response with no request in flight")?;
         let frame = self.wire.frame(frame);
         let received_id = response::correlation_id(frame)?;
         if received_id != self.correlation_id {
             bail!(
-                "expected the answer to {}, got that to {received_id}",
+                "expected the response to {}, got that to {received_id}",
                 self.correlation_id
             );
         }

@@ -135,11 +135,14 @@ impl Peer for Producer {
 
     fn on_response(&mut self, frame: Range<usize>, now: Instant, tally: &mut Tally) -> Result<()> {
         let frame = self.wire.frame(frame);
-        let since = self.in_flight.pop_front().context("an answer to nothing")?;
+        let since = self
+            .in_flight
+            .pop_front()
+            .context("a response with no request in flight")?;
         let received_id = response::correlation_id(frame)?;
         if received_id != self.oldest {
             bail!(
-                "expected the answer to {}, got that to {received_id}",
+                "expected the response to {}, got that to {received_id}",
                 self.oldest
             );
         }

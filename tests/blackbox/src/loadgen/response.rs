@@ -16,7 +16,7 @@ impl<'a> Cursor<'a> {
         let (taken, rest) = self
             .0
             .split_at_checked(len)
-            .context("the answer is cut short")?;
+            .context("the response is truncated")?;
         self.0 = rest;
         Ok(taken)
     }
@@ -25,7 +25,7 @@ impl<'a> Cursor<'a> {
         let (taken, rest) = self
             .0
             .split_first_chunk::<N>()
-            .context("the answer is cut short")?;
+            .context("the response is truncated")?;
         self.0 = rest;
         Ok(*taken)
     }
@@ -77,7 +77,7 @@ impl<'a> Cursor<'a> {
     fn finish(mut self) -> Result<()> {
         self.skip_tags()?;
         if !self.0.is_empty() {
-            bail!("{} bytes behind the answer", self.0.len());
+            bail!("{} trailing bytes in the response", self.0.len());
         }
         Ok(())
     }
@@ -114,7 +114,7 @@ pub(super) fn check_produce(frame: &[u8], batches: usize) -> Result<()> {
     at.i32()?;
     at.finish()?;
     if acked != batches {
-        bail!("a Produce of {batches} batches was answered for {acked}");
+        bail!("a Produce of {batches} batches was acknowledged for {acked}");
     }
     Ok(())
 }
@@ -155,7 +155,7 @@ fn check_error(code: i16, partition: i32, message: &[u8]) -> Result<()> {
         return Ok(());
     };
     let message = String::from_utf8_lossy(message);
-    bail!("partition {partition} answered {code} ({error:?}) {message}")
+    bail!("partition {partition} returned {code} ({error:?}) {message}")
 }
 
 /// Totals of the batches fetched from one partition.

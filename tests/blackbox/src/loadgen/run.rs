@@ -73,7 +73,7 @@ fn measure<P: Peer>(args: &Args, peers: &mut [P]) -> Result<Report> {
     let mut report = tally.report();
     report.client_cpu_seconds = cpu_seconds() - cpu_before;
     if report.requests == 0 {
-        bail!("nothing was answered within the measured span");
+        bail!("no response arrived during the measurement");
     }
     Ok(report)
 }

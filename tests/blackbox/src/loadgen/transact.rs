@@ -133,7 +133,7 @@ impl Id {
     /// Handles the response to the current step and returns its error code.
     fn handle_response(&mut self, plan: &Plan, frame: Bytes) -> Result<i16> {
         match self.step {
-            Step::Idle => bail!("{} awaited no answer", self.name),
+            Step::Idle => bail!("{} awaited no response", self.name),
             Step::Add => {
                 let response = decode::<AddPartitionsToTxnRequest>(frame, txn::ADD_VERSION)?;
                 let topic = response.results_by_topic_v3_and_below.first();
@@ -234,11 +234,14 @@ impl Peer for Transactor {
 
     fn on_response(&mut self, frame: Range<usize>, now: Instant, tally: &mut Tally) -> Result<()> {
         let frame = Bytes::copy_from_slice(self.wire.frame(frame));
-        let index = self.in_flight.pop_front().context("an answer to nothing")?;
+        let index = self
+            .in_flight
+            .pop_front()
+            .context("a response with no request in flight")?;
         let correlation_id = super::response::correlation_id(&frame)?;
         if correlation_id != self.oldest {
             bail!(
-                "expected the answer to {}, got that to {correlation_id}",
+                "expected the response to {}, got that to {correlation_id}",
                 self.oldest
             );
         }

@@ -214,7 +214,7 @@ pub async fn commit(
         check(partition.error_code, "OffsetCommit")?;
         count += 1;
     }
-    ensure!(count == offsets.len(), "{count} answers to OffsetCommit");
+    ensure!(count == offsets.len(), "{count} responses to OffsetCommit");
     Ok(())
 }
 

@@ -95,7 +95,7 @@ impl RawClient {
         let sent = self.send(request, version).await?;
         let (received, response) = self.receive::<R>(version).await?;
         if sent != received {
-            bail!("sent correlation id {sent}, got the answer to {received}");
+            bail!("sent correlation id {sent}, got the response to {received}");
         }
         Ok(response)
     }
@@ -180,7 +180,7 @@ impl RawReader {
     /// Awaits the next response, which must be one to an `R` of `version`.
     pub async fn receive<R: Request>(&mut self, version: i16) -> Result<(i32, R::Response)> {
         let frame = self.receive_frame().await?;
-        let frame = frame.context("connection closed instead of an answer")?;
+        let frame = frame.context("connection closed instead of a response")?;
         decode_response::<R>(frame, version)
     }
 
@@ -190,7 +190,7 @@ impl RawReader {
         let limit = self.timeout;
         timeout(limit, self.next_frame())
             .await
-            .context("no answer in time")?
+            .context("no response in time")?
     }
 
     /// Whether nothing arrives for `quiet`.

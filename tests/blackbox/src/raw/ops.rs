@@ -77,7 +77,7 @@ pub async fn create_topic(
     let result = response
         .topics
         .first()
-        .context("CreateTopics answered no topic")?;
+        .context("CreateTopics returned no topic")?;
     check(result.error_code, &format!("CreateTopics {name}"))?;
     await_topic(client, name, partitions).await
 }
@@ -91,7 +91,7 @@ pub async fn delete_topic(client: &mut RawClient, name: &str) -> Result<()> {
     let result = response
         .responses
         .first()
-        .context("DeleteTopics answered no topic")?;
+        .context("DeleteTopics returned no topic")?;
     check(result.error_code, &format!("DeleteTopics {name}"))
 }
 
@@ -225,13 +225,13 @@ async fn offsets_as(
     let topic = response
         .topics
         .first()
-        .context("ListOffsets answered no topic")?;
+        .context("ListOffsets returned no topic")?;
     let mut offsets = vec![None; topic.partitions.len()];
     for partition in &topic.partitions {
         let index = partition.partition_index;
         check(partition.error_code, &format!("ListOffsets {name}-{index}"))?;
         let slot = usize::try_from(index).ok().and_then(|i| offsets.get_mut(i));
-        *slot.with_context(|| format!("ListOffsets answered partition {index}"))? =
+        *slot.with_context(|| format!("ListOffsets returned partition {index}"))? =
             Some(partition.offset);
     }
     let offsets: Option<Vec<i64>> = offsets.into_iter().collect();
@@ -254,7 +254,7 @@ pub async fn set_config(client: &mut RawClient, topic: &str, key: &str, value: &
     let result = response
         .responses
         .first()
-        .context("no resource is answered")?;
+        .context("the response has no resource")?;
     check(
         result.error_code,
         &format!("IncrementalAlterConfigs {topic}"),
@@ -291,10 +291,10 @@ pub async fn produce(
         .responses
         .into_iter()
         .next()
-        .context("Produce answered no topic")?;
+        .context("Produce returned no topic")?;
     topic
         .partition_responses
         .into_iter()
         .next()
-        .context("Produce answered no partition")
+        .context("Produce returned no partition")
 }

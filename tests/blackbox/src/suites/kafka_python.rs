@@ -106,7 +106,7 @@ const SKIPPED: &[(&str, &str)] = &[
     ),
 ];
 
-#[allow(clippy::print_stdout, reason = "for who reads the log")]
+#[allow(clippy::print_stdout, reason = "for the test log")]
 fn run() -> anyhow::Result<Outcome> {
     let python = installed("clients/suites-python/venv/bin/python", "suites-python")?;
     let sources = installed(

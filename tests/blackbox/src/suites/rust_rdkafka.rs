@@ -7,7 +7,7 @@ use super::run::{Harness, in_parallel, installed};
 use super::{Outcome, Suite};
 
 const LIMIT: Duration = Duration::from_mins(10);
-/// Test programs at once, each with a gateway of its own.
+/// Concurrent test programs. Each has its own gateway.
 const PARALLELISM: usize = 4;
 
 /// The suite.
@@ -136,7 +136,7 @@ fn run(program: &str) -> anyhow::Result<Outcome> {
     harness.end(outcome)
 }
 
-/// What a test program of Rust's says of each test: `test NAME ... ok`.
+/// Parses libtest's output: lines such as `test NAME ... ok`.
 fn read(program: &str, text: &str) -> Outcome {
     let mut outcome = Outcome::default();
     for line in text.lines() {

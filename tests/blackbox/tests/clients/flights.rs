@@ -15,7 +15,7 @@ const _: () = assert!(KILLS_PER_WRITER * WRITERS >= 30);
 
 #[expect(
     clippy::print_stdout,
-    reason = "the seed, and what a run took, for who reads the log"
+    reason = "the seed, and what a run took, for the test log"
 )]
 fn run_scenario(writer: Client, reader: Client) -> anyhow::Result<()> {
     let kind = Kind::from_env()?;

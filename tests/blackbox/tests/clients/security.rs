@@ -172,7 +172,7 @@ fn java_commits_over_each_mechanism_and_reauthenticates() {
     let sign_ins: u64 = MECHANISMS[..3].iter().map(successes).sum();
     assert!(
         sign_ins * 4 > successes(&"SSL") * 3,
-        "nobody re-authenticated: {metrics}"
+        "no client re-authenticated: {metrics}"
     );
 }
 

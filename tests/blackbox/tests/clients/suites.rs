@@ -6,7 +6,7 @@ use blackbox::suites::{
     Suite, franz_go, kafka_python, kafka_tools, librdkafka, platformatic, quixstreams, rust_rdkafka,
 };
 
-#[expect(clippy::print_stdout, reason = "for who reads the log")]
+#[expect(clippy::print_stdout, reason = "for the test log")]
 fn check(suite: Suite) -> anyhow::Result<()> {
     let outcome = suite.check()?;
     let (client, passed) = (suite.client, outcome.passed.len());

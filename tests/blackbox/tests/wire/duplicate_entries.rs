@@ -47,7 +47,7 @@ async fn assert_same_response<R: Request>(
     assert_eq!(
         often.len(),
         once.len(),
-        "api {}: bytes of the answer",
+        "api {}: bytes of the response",
         R::KEY
     );
     assert_eq!(often, once, "api {}", R::KEY);

@@ -165,7 +165,7 @@ fn headers() -> Vec<Row> {
     );
     bytewise.kafka = Outcome::Responses(vec![3, 4]);
     bytewise.bytewise = true;
-    let mut half_closed = responded("an answer after the client's end", api_versions_v0(6), 6);
+    let mut half_closed = responded("a response after the client's end", api_versions_v0(6), 6);
     half_closed.fin = true;
     rows.extend([
         bytewise,

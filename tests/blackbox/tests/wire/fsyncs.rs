@@ -92,7 +92,7 @@ async fn sequential_produce_requests_get_one_fsync_each() {
     let (after, _) = syncs_and_requests(&target);
     assert!(
         after - fsyncs >= 20,
-        "{} syncs for 20 answers",
+        "{} syncs for 20 responses",
         after - fsyncs
     );
 }

@@ -94,7 +94,7 @@ async fn produce_until(
         }
         assert!([7, 56].contains(&got.error_code), "{got:?}");
     }
-    panic!("never answered {wanted:?}");
+    panic!("never returned {wanted:?}");
 }
 
 #[tokio::test]

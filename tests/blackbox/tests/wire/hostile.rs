@@ -169,7 +169,7 @@ async fn requests_of_100_mib_do_not_block_other_clients() {
     for client in clients {
         assert_eq!(client.await.unwrap(), 10);
     }
-    assert!(offset > 0, "nobody was served beside it");
+    assert!(offset > 0, "no other client was served meanwhile");
     // The 48 MiB budget, plus the amount by which one request exceeds half of that budget.
     let grown = (peak_rss(&target) - before) / MIB;
     assert!(grown < 48 + 76 + 36, "{grown} MiB more");

@@ -148,7 +148,7 @@ pub(crate) async fn check(target: &Target, row: &Row) {
     match row.expected() {
         Outcome::Closed => {
             let got = next(&mut client).await;
-            assert!(got.is_none(), "{}: answered {got:?}", row.name);
+            assert!(got.is_none(), "{}: returned {got:?}", row.name);
         }
         Outcome::Responses(ids) => {
             for id in ids {

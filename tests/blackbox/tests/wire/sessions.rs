@@ -28,7 +28,7 @@ async fn open(client: &mut RawClient, topic: &str) -> i32 {
     let response = call(client, &request).await;
     assert_eq!(response.error_code, 0);
     assert_ne!(response.session_id, 0);
-    assert_eq!(partitions(&response).len(), 2, "a full answer");
+    assert_eq!(partitions(&response).len(), 2, "a full response");
     response.session_id
 }
 

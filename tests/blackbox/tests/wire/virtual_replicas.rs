@@ -91,7 +91,7 @@ async fn single_broker_reports_the_configured_virtual_replicas() {
     }
 
     let sent = ops::produce(&mut client, "three", 1, plain(2)).await;
-    assert_eq!(sent.unwrap().error_code, 0, "acks=all waits for nobody");
+    assert_eq!(sent.unwrap().error_code, 0, "acks=all waits for no replica");
 
     for (name, ids, code) in [
         ("placed", &[7, 8, 9][..], 0),

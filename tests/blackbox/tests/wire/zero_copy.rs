@@ -333,7 +333,7 @@ async fn truncated_file_closes_only_the_reading_connection() {
         .unwrap_err();
     let is_close_message =
         |line: &str| line.contains("connection closed") && line.contains("unexpected end of file");
-    wait_until("said once", || {
+    wait_until("logged once", || {
         let log = target.gateway(|gateway, _| gateway.log().unwrap());
         log.lines().filter(|line| is_close_message(line)).count() == 1
     })

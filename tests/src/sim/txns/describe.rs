@@ -179,7 +179,7 @@ pub(super) async fn check_description(
     }
     let Some(described) = described else {
         if known {
-            let message = format!("HTTP says that there is no {}", name(id));
+            let message = format!("HTTP reports that there is no {}", name(id));
             client.history.violation(&message);
         }
         return None;
@@ -276,9 +276,7 @@ impl ClientTxn {
         }
         let wrong = match self.ended {
             None => self.open_mismatch(client, server, &described, target),
-            Some(intent) if described.decided() != Some(intent) => {
-                Some("it was told to have ended")
-            }
+            Some(intent) if described.decided() != Some(intent) => Some("its end was acknowledged"),
             Some(_) => None,
         };
         if let Some(why) = wrong {

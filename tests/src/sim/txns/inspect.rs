@@ -85,7 +85,7 @@ async fn http(client: &Client, connection: &Connection, path: &str) -> Result<Va
     let response = client.net.http(&client.env, connection.server, path).await;
     match response {
         Some((200, body)) => Ok(body),
-        response => Err(format!("{path} is answered with {response:?}")),
+        response => Err(format!("{path} returned {response:?}")),
     }
 }
 
@@ -145,10 +145,10 @@ async fn await_idle(
         let Some(ApiResponse::DescribeTransactions(response)) =
             client.call(connection, request, 0).await
         else {
-            return Err("no answer to DescribeTransactions".to_owned());
+            return Err("no response to DescribeTransactions".to_owned());
         };
         let state = response.transaction_states.first();
-        let state = state.ok_or("an empty answer to DescribeTransactions")?;
+        let state = state.ok_or("an empty response to DescribeTransactions")?;
         match state.error_code {
             0 if IDLE_STATES.contains(&state.transaction_state.as_str()) => {
                 return Ok(Some(state.transaction_state.to_string()));
@@ -179,7 +179,7 @@ async fn list(
         let Some(ApiResponse::ListTransactions(response)) =
             client.call(connection, request, 1).await
         else {
-            return Err("no answer to ListTransactions".to_owned());
+            return Err("no response to ListTransactions".to_owned());
         };
         match response.error_code {
             0 => {
@@ -190,7 +190,7 @@ async fn list(
             code => return Err(format!("ListTransactions: {code}")),
         }
     }
-    Err("ListTransactions is never answered".to_owned())
+    Err("ListTransactions never succeeded".to_owned())
 }
 
 /// Checks that DescribeProducers reports no open transaction.
@@ -206,7 +206,7 @@ async fn check_producers(
     let request = ApiRequest::DescribeProducers(Box::new(request));
     let Some(ApiResponse::DescribeProducers(response)) = client.call(connection, request, 0).await
     else {
-        return Err("no answer to DescribeProducers".to_owned());
+        return Err("no response to DescribeProducers".to_owned());
     };
     for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
         let mut producers = partition.active_producers.iter();

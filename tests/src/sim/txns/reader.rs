@@ -106,7 +106,9 @@ impl CommittedReader {
             offsets.keys().copied().filter(|p| newest(*p)).collect();
         let request = fetch_request(offsets, 0, -1, 1, 200);
         let ApiResponse::Fetch(reply) = self.client.call(connection, request, 13).await? else {
-            self.client.history.violation("another answer to Fetch");
+            self.client
+                .history
+                .violation("unexpected response to Fetch");
             return None;
         };
         let mut keep_connection = true;
@@ -211,7 +213,9 @@ pub(super) async fn check_group_offset(
     let trusted = newest();
     let request = ApiRequest::OffsetFetch(Box::new(request));
     let ApiResponse::OffsetFetch(response) = client.call(connection, request, 7).await? else {
-        client.history.violation("another answer to OffsetFetch");
+        client
+            .history
+            .violation("unexpected response to OffsetFetch");
         return None;
     };
     let found = response.topics.first().and_then(|t| t.partitions.first());
@@ -227,7 +231,7 @@ pub(super) async fn check_group_offset(
         Some((UNSTABLE_OFFSET_COMMIT, _)) if stable => Some(false),
         _ if super::RETRIABLE.contains(&response.error_code) => None,
         _ => {
-            let message = format!("OffsetFetch of {id} was answered with {response:?}");
+            let message = format!("OffsetFetch of {id} returned {response:?}");
             client.history.violation(&message);
             None
         }

@@ -154,7 +154,7 @@ impl Transactor {
                 Some(None) => self
                     .client
                     .history
-                    .violation("an answer to another request"),
+                    .violation("a response to another request"),
                 None => {}
             }
             *session.connection(api) = self.client.connect_elsewhere(Some(server)).await;
@@ -180,7 +180,7 @@ impl Transactor {
                 session.producer = producer;
                 return session;
             }
-            let message = format!("InitProducerId of {} was answered with {code}", self.id);
+            let message = format!("InitProducerId of {} returned {code}", self.id);
             self.client.history.violation(&message);
             self.client.pause(10, 50).await;
         }
@@ -306,7 +306,7 @@ impl Transactor {
             return Ok(());
         }
         if !FENCED.contains(&code) {
-            let message = format!("{api} of {} was answered with {code}", self.id);
+            let message = format!("{api} of {} returned {code}", self.id);
             self.client.history.violation(&message);
         }
         Err(Fenced)

@@ -175,7 +175,7 @@ impl TestBroker {
             panic!("{staged:?}");
         };
         let ApiResponse::Produce(response) = pending.await else {
-            panic!("another answer");
+            panic!("unexpected response");
         };
         response.responses[0].partition_responses[0].error_code
     }

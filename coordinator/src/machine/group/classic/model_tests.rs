@@ -250,7 +250,7 @@ impl World {
             };
             let parked = self.parked.remove(&token);
             let parked = parked.unwrap_or_else(|| panic!("{token:?} does not wait"));
-            assert_eq!(parked.join, join, "an answer of the other kind");
+            assert_eq!(parked.join, join, "a response of the other kind");
             if parked.incarnation != self.incarnations[parked.client] {
                 continue;
             }

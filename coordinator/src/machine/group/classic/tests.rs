@@ -8,7 +8,7 @@ fn joined(effects: &Effects, token: Token) -> &JoinReply {
         DelayedResponse::Join(at, reply) if *at == token => Some(reply),
         _ => None,
     });
-    found.unwrap_or_else(|| panic!("{token:?} not answered: {effects:?}"))
+    found.unwrap_or_else(|| panic!("{token:?} got no response: {effects:?}"))
 }
 
 fn synced(effects: &Effects, token: Token) -> &SyncReply {
@@ -16,7 +16,7 @@ fn synced(effects: &Effects, token: Token) -> &SyncReply {
         DelayedResponse::Sync(at, reply) if *at == token => Some(reply),
         _ => None,
     });
-    found.unwrap_or_else(|| panic!("{token:?} not answered: {effects:?}"))
+    found.unwrap_or_else(|| panic!("{token:?} got no response: {effects:?}"))
 }
 
 /// A stable group with the leader `c-1` and the follower `c-2`.
@@ -421,7 +421,7 @@ fn join_over_the_group_memory_limit_is_rejected() {
     assert_eq!(
         reply.members.len(),
         2,
-        "the leader is told of those that fit"
+        "the leader receives the members that fit"
     );
     // An existing member cannot grow past the limit either, and keeps its old metadata.
     let before = fixture.group.bytes();
@@ -430,7 +430,7 @@ fn join_over_the_group_memory_limit_is_rejected() {
     let (outcome, _) = fixture.join(with_metadata("c-2", 40_000));
     assert!(matches!(outcome, Outcome::Now(Ok(_))), "{outcome:?}");
     drop(fixture.advance(600_000));
-    assert_eq!(fixture.group.bytes(), 0, "nobody is left");
+    assert_eq!(fixture.group.bytes(), 0, "no member is left");
 }
 
 #[test]

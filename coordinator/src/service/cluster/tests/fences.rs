@@ -143,7 +143,7 @@ fn published_fence_survives_a_crash_at_any_step() {
         let last = acked.last().copied().unwrap_or(0);
         assert!(
             recovered == last || recovered == last + 1,
-            "step {at}: {found:?}, told {acked:?}"
+            "step {at}: {found:?}, acknowledged {acked:?}"
         );
         if acked.len() == 3 {
             assert!(crashes > 10, "only {crashes} crashes");

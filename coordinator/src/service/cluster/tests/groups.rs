@@ -289,7 +289,7 @@ fn a_crash_at_any_step_loses_no_acknowledged_commit() {
                 let allowed = found == *acknowledged || found == *open;
                 assert!(
                     allowed,
-                    "step {at}, cut {cut:?}: {group} {found}, told {acked:?}"
+                    "step {at}, cut {cut:?}: {group} {found}, acknowledged {acked:?}"
                 );
                 again.commit_until_done(group, 0, 9).unwrap();
                 assert_eq!(again.fetch(group), [(0, 9)].into());
@@ -644,10 +644,7 @@ fn group_tombstones_of_older_versions_are_removed_at_startup() {
     assert_eq!(running.fetch("g"), BTreeMap::new());
     running.world.advance(Duration::from_secs(2));
     assert!(file(&site, "g").is_none());
-    assert!(
-        file(&site, "kept").is_some(),
-        "it has what nobody here knows"
-    );
+    assert!(file(&site, "kept").is_some(), "it has unknown fields");
     assert_eq!(running.commit("g", 0, 5), Some(Ok(())));
     site.world.kill(1);
     assert_eq!(GroupBroker::start(&site, 2).fetch("g"), [(0, 5)].into());

@@ -345,7 +345,7 @@ impl Site {
 
     pub(super) fn start_error(&self, process_id: ProcessId) -> StartError {
         let outcome = self.try_start(process_id, Interrupt::none()).unwrap();
-        outcome.expect_err("it should be refused")
+        outcome.expect_err("it should be rejected")
     }
 
     /// Every file with its content, except the `t-`, `~` and `own-` files of claims and probes.

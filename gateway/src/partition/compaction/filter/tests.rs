@@ -64,7 +64,7 @@ fn filter_keeps_the_expected_records_of_each_batch() {
     let survivors = filter();
     for (what, batch, expected) in [
         ("the newest", plain(11, "a=1 c=2"), "whole"),
-        ("keys that nobody looked at", plain(30, "x=1 y=2"), "whole"),
+        ("keys that were not scanned", plain(30, "x=1 y=2"), "whole"),
         ("an older one", plain(9, "b=1 x=1"), "9..10 10@1001:x=1"),
         (
             "between two that stay",

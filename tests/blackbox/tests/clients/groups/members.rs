@@ -20,7 +20,7 @@ fn run_group(clients: &'static [Client], kills: usize) -> anyhow::Result<()> {
 
 #[expect(
     clippy::print_stdout,
-    reason = "the seed, and what a run found, for who reads the log"
+    reason = "the seed, and what a run found, for the test log"
 )]
 fn run_scenario(clients: &'static [Client], kills: usize, is_rolling: bool) -> anyhow::Result<()> {
     let kind = Kind::from_env()?;

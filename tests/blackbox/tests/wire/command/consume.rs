@@ -289,6 +289,6 @@ async fn out_of_range_error_reports_the_available_offsets() {
     let stderr = wait_for_exit(child).await.failed(1);
     assert!(
         stderr.contains("which has 2000 to 2000"),
-        "consume said: {stderr}"
+        "consume printed: {stderr}"
     );
 }

@@ -89,7 +89,7 @@ pub(crate) async fn init_with(
             return (code, response.producer_id.0, response.producer_epoch);
         }
     }
-    panic!("InitProducerId still answers {code}");
+    panic!("InitProducerId still returns {code}");
 }
 
 /// Starts a new session: sends InitProducerId without a current producer ID or epoch.
