@@ -73,6 +73,6 @@ pub use protocol::{admitted, api, features, import, request_budget, response_bud
 #[doc(hidden)]
 pub use protocol::{sasl, scram};
 
-// Released names.
+// A former name, kept so that code written against earlier releases compiles.
 #[doc(hidden)]
 pub use self::response_budget as answer_budget;

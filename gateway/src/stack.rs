@@ -34,7 +34,8 @@ pub fn compose(service: impl ApiService, metrics: &Arc<Metrics>, clock: &Arc<dyn
     compose_with_security(service, metrics, clock, (None, FaultLayer(None)))
 }
 
-/// Like [`compose`], with a broker's security settings and injected faults.
+/// Like [`compose`], with a broker's security settings and injected faults. Without a broker,
+/// requests are neither authenticated nor authorized.
 pub(crate) fn compose_with_security(
     service: impl ApiService,
     metrics: &Arc<Metrics>,

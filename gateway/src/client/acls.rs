@@ -21,6 +21,7 @@ pub fn match_all() -> DescribeAclsRequest {
         .with_permission_type(ANY)
 }
 
+/// The ACLs that match `filter`, in the form that [`create`] takes.
 pub async fn list(
     client: &mut Client,
     filter: DescribeAclsRequest,

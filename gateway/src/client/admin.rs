@@ -1,4 +1,4 @@
-//! A client of the admin API.
+//! A client of a broker's HTTP admin API, for commands that the Kafka protocol cannot express.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,7 +62,7 @@ impl Membership {
 impl Admin {
     /// A client without a token.
     pub fn new(address: &str) -> Self {
-        // People paste the address of the console.
+        // Accept the web console's URL too, because users paste it.
         let address = address.trim_start_matches("http://").trim_end_matches('/');
         Self {
             address: address.to_owned(),

@@ -18,9 +18,9 @@ pub struct BatchBuilder {
     scratch: BytesMut,
     /// How many records there are.
     pub count: i32,
-    /// Number of the first one in the input, from 1.
+    /// The position of the first record in the caller's input, from 1, for error messages.
     pub first: u64,
-    /// Number of the last one.
+    /// The position of the last record.
     pub last: u64,
     base_timestamp: i64,
     max_timestamp: i64,
@@ -59,6 +59,7 @@ impl BatchBuilder {
         self.last = number;
         let body = &mut self.scratch;
         body.clear();
+        // Record attributes, which Kafka does not use.
         body.put_i8(0);
         put_varint(body, timestamp - self.base_timestamp);
         put_varint(body, i64::from(self.count));

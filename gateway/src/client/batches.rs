@@ -119,7 +119,7 @@ pub(crate) fn check_crc((header, bytes): (BatchHeader, Bytes)) -> Result<Batch, 
 
 /// As [`split`], without checking the CRC.
 pub(crate) fn split_unchecked(rest: &mut Bytes) -> Result<Option<(BatchHeader, Bytes)>, String> {
-    // All formats have the offset and the magic byte at the same place.
+    // Every message format has the offset in bytes 0 to 7, and the magic byte at 16.
     let (Some(offset), Some(magic)) = (rest.first_chunk(), rest.get(16)) else {
         return Ok(None);
     };
@@ -149,7 +149,9 @@ pub fn aborted(data: &PartitionData) -> Vec<(i64, i64)> {
 
 /// Determines the transaction outcome of each batch of one response, in offset order.
 pub(crate) struct TxnTracker<'a> {
+    /// Producer ID and first offset of the aborted transactions that have not been reached yet.
     aborted: &'a [(i64, i64)],
+    /// Producers with an aborted transaction that has begun and whose marker is still to come.
     aborting: BTreeSet<i64>,
     last_stable_offset: i64,
 }

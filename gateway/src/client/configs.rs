@@ -1,4 +1,4 @@
-//! Configs of topics and brokers, by DescribeConfigs.
+//! Reads the configs of topics, brokers and groups with DescribeConfigs.
 
 use std::collections::BTreeMap;
 
@@ -84,7 +84,7 @@ pub fn value<'a>(configs: &'a ConfigMap, key: &str) -> Option<&'a str> {
     configs.get(key)?.value.as_deref()
 }
 
-/// Whether these are the configs of a mirror that has not been promoted.
+/// Whether the topic is a read-only mirror of another cluster's, not yet promoted to be writable.
 pub fn is_mirror(configs: &ConfigMap) -> bool {
     configs.contains_key(SOURCE_CONFIG) && !configs.contains_key(PROMOTED_CONFIG)
 }

@@ -17,7 +17,7 @@ use super::security::Security;
 
 /// Longest response, in bytes.
 const RESPONSE_LEN_MAX: usize = 128 << 20;
-/// The most memory that is reserved for a response before it arrives.
+/// Maximum bytes allocated before a response arrives, because its length prefix may be garbage.
 const RESERVED_MAX: usize = 16 << 20;
 
 #[derive(Debug)]

@@ -1,4 +1,5 @@
-//! Reads a stable range of one partition record by record, with the outcome of each.
+//! Reads an offset range of one partition record by record, and marks those of aborted
+//! transactions. Commands use it to count records and to compare the logs of two clusters.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -192,7 +193,7 @@ impl<'a> Cursor<'a> {
                 batches::split_unchecked(&mut rest).map_err(|why| self.failure(&why))?
             {
                 if header.is_control() || header.records_count == 0 {
-                    // It is never decoded.
+                    // `next` never sees this batch, so its CRC is checked here.
                     batches::check_crc((header, bytes.clone()))
                         .map_err(|why| self.failure(&why))?;
                 }

@@ -35,7 +35,7 @@ impl ClientError {
     }
 }
 
-/// Converts a Kafka error code to an error. `what` describes the request.
+/// Converts a Kafka error code to an error. `context` describes the request.
 pub fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), ClientError> {
     match ResponseError::try_from_code(code) {
         None => Ok(()),

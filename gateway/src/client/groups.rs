@@ -1,4 +1,4 @@
-//! Groups: their list, descriptions and committed offsets.
+//! Lists and describes consumer groups, and reads and commits their offsets.
 
 use std::collections::BTreeMap;
 
@@ -114,7 +114,8 @@ pub struct Committed {
     pub metadata: String,
 }
 
-/// Offsets that the group has committed. With `stable`, it fails if a transaction has staged any.
+/// Offsets that the group has committed. With `require_stable`, it fails if an open transaction has
+/// pending offsets.
 pub async fn committed(
     client: &mut Client,
     group: &str,
@@ -174,8 +175,8 @@ fn offset_fetch_error(response: &OffsetFetchResponse) -> i16 {
     group.unwrap_or(response.error_code)
 }
 
-/// Commits offsets for a group without members. Returns the rejected partitions with their error
-/// codes.
+/// Commits (partition, offset, metadata) entries for a group without members. Returns the rejected
+/// partitions with their error codes.
 pub async fn commit(
     client: &mut Client,
     group: &str,

@@ -1,4 +1,4 @@
-//! One HTTP request to an admin port.
+//! A minimal HTTP client for a broker's admin port. Each request uses its own connection.
 
 use std::error::Error as _;
 use std::io;
@@ -75,8 +75,8 @@ pub(super) async fn send(
     })
 }
 
-/// Passes the body of a response to `take` as it arrives, and returns its status and headers. At
-/// most `len_max` bytes are read.
+/// Passes the body of a response to `on_chunk` as it arrives, and returns its status and headers.
+/// At most `len_max` bytes are read.
 pub async fn stream(
     address: &str,
     (head, body): (Builder, String),

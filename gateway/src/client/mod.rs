@@ -176,7 +176,7 @@ impl Client {
         self.call_upto(address, i16::MAX, build).await
     }
 
-    /// Like [`Self::call`], but limits the version to `max`.
+    /// Like [`Self::call`], but limits the version to `version_max`.
     pub async fn call_upto<R: Request>(
         &mut self,
         address: Option<&str>,
@@ -240,7 +240,7 @@ impl Client {
         self.clock.sleep(time).await;
     }
 
-    /// Connects to the broker at `address` and returns its supported versions, by API key.
+    /// Connects to the broker at `address` and returns its (min, max) versions, by API key.
     pub async fn versions(
         &mut self,
         address: &str,
@@ -279,6 +279,7 @@ impl Client {
         }
     }
 
+    /// Sends one FindCoordinator request. Returns the error code, node ID and address.
     async fn find_coordinator(
         &mut self,
         key: CoordinatorKey<'_>,
@@ -321,7 +322,7 @@ impl Client {
         self.call_coordinator_upto(key, i16::MAX, build, code).await
     }
 
-    /// Like [`Self::call_coordinator`], but limits the version to `max`.
+    /// Like [`Self::call_coordinator`], but limits the version to `version_max`.
     pub async fn call_coordinator_upto<R: Request>(
         &mut self,
         key: CoordinatorKey<'_>,
@@ -344,8 +345,8 @@ impl Client {
         with_timeout(&clock, timeout, &what, retry_loop).await
     }
 
-    /// Sends a request to a broker, and retries while `code` extracts `COORDINATOR_LOAD_IN_PROGRESS
-    /// (14)`.
+    /// Sends a request to a broker, and retries while the error that `code` extracts means that a
+    /// coordinator is loading or moving.
     pub async fn call_when_loaded<R: Request>(
         &mut self,
         address: &str,

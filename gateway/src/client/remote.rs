@@ -44,7 +44,7 @@ pub struct Bounds {
 #[derive(Debug)]
 pub struct Remote {
     pub client: Client,
-    /// All topics. Reading them never creates one.
+    /// The last known metadata of all topics. Loading it never creates a topic.
     pub cluster: Rc<Cluster>,
 }
 
@@ -150,6 +150,7 @@ impl Remote {
                     Vec::new()
                 });
                 for (tp, code, message, value) in replies {
+                    // Callers handle this error themselves, from the code in `value`.
                     let code = if code == OFFSET_OUT_OF_RANGE { 0 } else { code };
                     let what = || format!("{}-{} on {leader}", tp.0, tp.1);
                     let outcome = check_with_message(code, message.as_ref(), what).map(|()| value);
@@ -241,7 +242,7 @@ impl Remote {
         self.fetch_within(wait_ms, wanted, isolation).await
     }
 
-    /// Fetches stored records of one partition; `None` if the response omits it.
+    /// Like [`Self::fetch_existing`], for one partition; `None` if the response omits it.
     pub async fn fetch_one(
         &mut self,
         tp: &PartitionId,

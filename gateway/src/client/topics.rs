@@ -1,4 +1,4 @@
-//! Topics and brokers of a cluster, by Metadata.
+//! The client's view of a cluster's brokers, topics and leaders, loaded with a Metadata request.
 
 use std::collections::BTreeMap;
 

@@ -54,6 +54,7 @@ fn matches(filter: &DeleteAclsFilter, acl: &Acl) -> bool {
 }
 
 pub(crate) fn describe(broker: &Broker, request: kp::DescribeAclsRequest) -> Staged<ApiResponse> {
+    // Both APIs have the same filter fields, so DeleteAcls' type serves for both.
     let filter = DeleteAclsFilter::default()
         .with_resource_type_filter(request.resource_type_filter)
         .with_resource_name_filter(request.resource_name_filter)

@@ -118,6 +118,7 @@ async fn results(
         };
         return topic_results(topics, code);
     }
+    // A mirror topic is a read-only copy of another cluster's topic.
     let is_mirror = |topic: &str| {
         broker
             .topic_by_name(&text(topic))

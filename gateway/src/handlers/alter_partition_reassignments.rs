@@ -1,8 +1,9 @@
 //! AlterPartitionReassignments (key 45), versions 0 and 1.
 //!
-//! A single partition cannot be moved. A valid replica list that includes its leader is accepted
-//! and changes nothing; any other gets `INVALID_REPLICA_ASSIGNMENT (39)`. A cancellation always
-//! gets `NO_REASSIGNMENT_IN_PROGRESS (85)`.
+//! A single partition cannot be moved, because it shares a journal (a shard) with others. A valid
+//! replica list that includes its leader is accepted and changes nothing; any other gets
+//! `INVALID_REPLICA_ASSIGNMENT (39)`. A cancellation always gets `NO_REASSIGNMENT_IN_PROGRESS
+//! (85)`.
 
 use std::sync::Arc;
 

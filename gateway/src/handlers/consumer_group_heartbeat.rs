@@ -25,7 +25,7 @@ use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 use crate::protocol::re2;
 
-/// The most topic names in a subscription.
+/// Maximum number of topic names in a subscription.
 const NAMES_MAX: usize = 1 << 16;
 
 pub(crate) async fn handle(
@@ -46,8 +46,8 @@ pub(crate) async fn handle(
     Staged::Later(Box::pin(async move {
         let mut outcome = pending.durable().await;
         if outcome.is_ok() && beat.assignment.is_some() {
-            // A heartbeat that wrote nothing has not checked ownership of the slot, and a replaced
-            // coordinator would return a stale assignment.
+            // Only a write checks that this broker is still the coordinator. This heartbeat may
+            // have written nothing, and a replaced coordinator would return a stale assignment.
             outcome = broker.confirm_coordinator(&group).await;
         }
         response(
@@ -58,6 +58,7 @@ pub(crate) async fn handle(
     }))
 }
 
+/// Returns the member ID, the reply, and the write to await before sending the reply.
 async fn apply_heartbeat(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -85,6 +86,7 @@ fn validation_error(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Op
     let is_blank = |text: &StrBytes| text.trim().is_empty();
     let (epoch, names) = (request.member_epoch, &request.subscribed_topic_names);
     let owns_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+    // Epoch 0 joins the group, -1 leaves it, and -2 is a static member's temporary leave.
     Some(match epoch {
         _ if is_blank(&request.member_id) && (version >= 1 || epoch != 0) => {
             "MemberId must not be empty."

@@ -1,8 +1,8 @@
 //! CreatePartitions (key 37), versions 0 to 3: increases a topic's partition count.
 //!
 //! The response is sent once the new partitions are durable and served. A manual assignment must
-//! name live or virtual brokers, but does not affect placement. A duplicate topic gets one result,
-//! `INVALID_REQUEST (42)`.
+//! name live brokers, or those that `virtual.replicas` simulates, but does not affect placement. A
+//! duplicate topic gets one result, `INVALID_REQUEST (42)`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,6 +67,7 @@ async fn grow(
     // A negative count is rejected like any count that is too low.
     let total = u32::try_from(requested.count).unwrap_or(0);
     let reject = |error| (error_code::topic(&error), error.to_string());
+    // Validate only (`true`), so that an invalid count is reported before an invalid assignment.
     broker
         .add_partitions(topic.id, total, true)
         .await

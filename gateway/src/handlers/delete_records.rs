@@ -26,7 +26,7 @@ use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 /// The minimum timeout. Kafka does not fsync here, so its clients may send a timeout of 0.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// The offset that stands for the high watermark.
+/// The offset that means the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
 /// The new log start offset, or an error code.
@@ -128,7 +128,8 @@ async fn trim_partition(
         .partition(requested.partition_index)
         .ok_or(ResponseError::UnknownTopicOrPartition)?
         .map_err(|error| error_code::unavailable_partition(&error))?;
-    // A compact-only topic must keep the newest record of each key.
+    // A compact-only topic must keep the newest record of each key, and a mirror is a read-only
+    // copy of another cluster's topic.
     if (hosted.rules.compact && !hosted.rules.delete) || hosted.is_mirror {
         return Err(ResponseError::PolicyViolation);
     }

@@ -1,7 +1,7 @@
 //! DeleteTopics (key 20), versions 1 to 6. v5 adds error messages, and v6 deletion by ID.
 //!
-//! The response is sent once the tombstone is durable; disk space is reclaimed later. A topic that
-//! appears twice, even once by name and once by ID, gets `INVALID_REQUEST (42)`. If
+//! The response is sent once the deletion is durably recorded; disk space is reclaimed later. A
+//! topic that appears twice, even once by name and once by ID, gets `INVALID_REQUEST (42)`. If
 //! `delete.topic.enable` is false, every topic gets `TOPIC_DELETION_DISABLED (73)`, or
 //! `INVALID_REQUEST (42)` before v3.
 

@@ -159,6 +159,7 @@ fn describe(broker: &Broker, requested: &RequestedResource) -> Result<Vec<Config
                 let message = "This server does not host this topic-partition.";
                 Rejection::new(ResponseError::UnknownTopicOrPartition, message)
             })?;
+            // Configs outside `TOPIC_KEYS` are returned only if the topic sets them.
             let is_set = |key: &&TopicKey| topic.configs.contains_key(key.name);
             let rows = TOPIC_KEYS.iter().chain(UNLISTED.iter().filter(is_set));
             Ok(rows
@@ -172,6 +173,7 @@ fn describe(broker: &Broker, requested: &RequestedResource) -> Result<Vec<Config
         }
         Resource::ClusterDefault => {
             let configs = broker.broker_configs();
+            // The cluster-wide defaults are stored under the empty broker name.
             let set = configs.get("").into_iter().flatten();
             let one = |(name, value): (&String, &String)| {
                 dynamic(
@@ -199,7 +201,7 @@ fn describe(broker: &Broker, requested: &RequestedResource) -> Result<Vec<Config
     }
 }
 
-/// The name, effective value and source code of every config of a topic with these overrides.
+/// The name, effective value and [`Source`] of every config of a topic with these overrides.
 pub(super) fn effective_configs(
     broker: &Broker,
     configs: &BTreeMap<String, String>,

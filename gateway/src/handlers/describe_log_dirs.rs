@@ -1,8 +1,8 @@
 //! DescribeLogDirs (key 35), versions 1 to 4. v3 adds a top-level error, and v4 the disk size.
 //!
-//! There is one directory. A partition's size is that of its batches in the store. A stored piece
-//! that contains the log start offset counts in full, as a segment does in Kafka. There are no
-//! lagging or future replicas. Unknown topics, and partitions not served here, are omitted.
+//! There is one directory. A partition's size is that of its batches in the store. A stored range
+//! of batches that contains the log start offset counts in full, as a segment does in Kafka. There
+//! are no lagging or future replicas. Unknown topics, and partitions not served here, are omitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

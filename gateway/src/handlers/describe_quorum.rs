@@ -1,7 +1,8 @@
 //! DescribeQuorum (key 55), versions 0 to 2, which `kafka-metadata-quorum` sends.
 //!
-//! The volume replaces Kafka's quorum, so the controller is the only voter. The leader epoch is
-//! the controller epoch, and the high watermark is the version of the assignment.
+//! Brokers agree through shared storage instead of Raft, so the controller is reported as the only
+//! voter. The leader epoch is the controller epoch, and the high watermark is the version of the
+//! controller's assignment of partitions and coordinators to brokers.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};

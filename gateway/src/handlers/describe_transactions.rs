@@ -1,7 +1,8 @@
 //! DescribeTransactions (key 65), version 0.
 //!
-//! A group appears as the `__consumer_offsets` partition with its slot's number. While other
-//! brokers have markers to write, a transaction appears as prepared, with the pending partitions.
+//! There is no `__consumer_offsets` topic, but as in Kafka, a group in the transaction appears as
+//! the partition of it that the group ID hashes to. While other brokers have markers to write, a
+//! transaction appears as prepared, with the pending partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

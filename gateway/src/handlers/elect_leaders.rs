@@ -1,7 +1,8 @@
 //! ElectLeaders (key 43), versions 0 to 2. v1 adds the election type.
 //!
-//! Leadership moves only with a partition's shard, so every existing partition gets
-//! `ELECTION_NOT_NEEDED (84)`. A request without a partition list gets an empty response.
+//! The partitions of a shard (one shared journal) change their leader only together, so every
+//! existing partition gets `ELECTION_NOT_NEEDED (84)`. A request without a partition list gets an
+//! empty response.
 
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! EndTxn (key 26), versions 0 to 5. From v2 fencing is `PRODUCER_FENCED (90)` instead of
 //! `INVALID_PRODUCER_EPOCH (47)`. v5 bumps the producer epoch and returns it (KIP-890).
 //!
-//! The response waits until the markers and offset decisions are durable, either locally or in
-//! another broker's marker queue. Kafka responds earlier and delays the next transaction instead.
-//! After 2 s the client gets `COORDINATOR_NOT_AVAILABLE (15)`. The decision still stands, and a
-//! retry waits for it to complete.
+//! The response waits until the markers, and the commit or abort of the group offsets, are durable
+//! here or durably queued for the broker that must write them. Kafka responds earlier and delays
+//! the next transaction instead. After 2 s the client gets `COORDINATOR_NOT_AVAILABLE (15)`. The
+//! decision is still final, and a retry waits for it to complete.
 
 use std::sync::Arc;
 

@@ -83,9 +83,10 @@ pub(crate) fn handle(
         Ok(plan) => plan,
         Err(error) => return Staged::Now(session_error_response(error)),
     };
-    // The request's buffer is not kept, so a long poll can be parked: it trades its share of the
-    // request budget for its connection's own allowance. One with many partitions also needs long
-    // poll memory. An unparked poll ends early when another request needs its share.
+    // A long poll does not keep the request's buffer, so it can be *parked*: it releases its share
+    // of the global request memory and uses its connection's own allowance. One with many
+    // partitions also needs long poll memory. A poll that is not parked ends early when another
+    // request needs its share. `wishes` are the partitions to fetch, with their parameters.
     let poll_permit = reserve_poll_memory(broker, plan.wishes.len());
     let parked = poll_permit.as_ref().and_then(|_| context.admitted.parked());
     let is_parked = parked.is_some();
@@ -134,6 +135,7 @@ pub(crate) fn handle(
                 None => {}
             }
         }
+        // `room` keeps the memory reserved until the response is written.
         reply.room = reservation
             .map(ResponseReservation::from)
             .unwrap_or_default();
@@ -272,6 +274,7 @@ impl Target {
             Err(code) => Err(*code),
             Ok(topic) => match topic.partition(key.partition) {
                 None => Err(ResponseError::UnknownTopicOrPartition),
+                // A broker that has lost contact with its cluster may have been replaced.
                 Some(_) if !broker.is_current() => Err(ResponseError::NotLeaderOrFollower),
                 Some(led) => led.map_err(|e| error_code::unavailable_partition(&e)),
             },

@@ -1,9 +1,9 @@
 //! FindCoordinator (key 10), versions 0 to 6. v1 adds key types, v4 batched keys, v6 share groups.
 //!
-//! The coordinator of a group or transactional ID is the owner of its slot. The response has that
-//! broker's address on the listener that the client used. An unknown owner or a share group gets
-//! `COORDINATOR_NOT_AVAILABLE (15)`, which clients retry. An unknown key type, or a share group
-//! before v6, gets `INVALID_REQUEST (42)`.
+//! A hash of the group ID or transactional ID selects the coordinator. The response has that
+//! broker's address on the listener that the client used. An unknown coordinator or a share group
+//! gets `COORDINATOR_NOT_AVAILABLE (15)`, which clients retry. An unknown key type, or a share
+//! group before v6, gets `INVALID_REQUEST (42)`.
 //!
 //! Difference from Kafka: a duplicate key gets only one result.
 

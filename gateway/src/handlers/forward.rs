@@ -121,6 +121,7 @@ pub(super) async fn auto_create(
     let request = kp::CreateTopicsRequest::default().with_topics(topics.collect());
     let request = ApiRequest::CreateTopics(Box::new(request));
     let context = RequestContext {
+        // The first version in which -1 selects the default replication factor.
         version: 4,
         ..context.clone()
     };
@@ -168,10 +169,11 @@ async fn call_controller(
     None
 }
 
-/// Waits, for a bounded time, until this broker serves the assignment that is on the volume.
+/// Waits, for a bounded time, until this broker has loaded the controller's latest changes from
+/// shared storage, so that its client sees them.
 pub(super) async fn catch_up(broker: &Arc<Broker>) {
     let (broker, env) = (broker.clone(), broker.env());
-    // A separate task, so that the timeout cannot cancel a takeover halfway.
+    // A separate task, so that the timeout cannot interrupt a takeover of partitions.
     let task = async move {
         broker.catch_up().await;
     };

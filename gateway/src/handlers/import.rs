@@ -1,4 +1,7 @@
-//! Imports into mirror topics: Produce requests as `protocol::import` describes them.
+//! Imports batches into mirror topics: read-only copies of another cluster's topics, with the same
+//! offsets. `fencepost mirror` sends them as Produce requests with a reserved `acks` value (see
+//! `protocol::import`). Tagged fields advance the log start offset, or abort the imported
+//! transactions that are still open.
 
 use std::sync::Arc;
 
@@ -84,6 +87,7 @@ impl Import {
         let partition = topic.partition(data.index);
         let partition = partition.ok_or_else(|| unknown(ResponseError::UnknownTopicOrPartition))?;
         let partition = partition.map_err(failed)?;
+        // A broker that has lost contact with its cluster may have been replaced.
         if !self.broker.is_current() {
             return Err(failed(AppendError::NotLeader));
         }

@@ -33,6 +33,7 @@ pub(crate) fn handle(
         Reply::Now(reply) => Staged::Now(build_response(version, reply)),
         Reply::Later(reply) => {
             let member_id = shared_text(&request.member_id);
+            // `Parked` releases the request's memory, which other members may need to join.
             Staged::Parked(Box::pin(async move {
                 let reply = reply.await.unwrap_or_else(|_| {
                     let error = GroupError::NotCoordinator;

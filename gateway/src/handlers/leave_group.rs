@@ -51,6 +51,7 @@ pub(crate) fn handle(
         }
     }
     let response = ApiResponse::LeaveGroup(Box::new(response));
+    // If the leave is being written, wait for it, so that a restart does not restore the member.
     let Some(write) = broker.groups().emptied(&request.group_id) else {
         return Staged::Now(response);
     };

@@ -3,9 +3,10 @@
 //!
 //! An ID must pass all filters. An unknown state name is echoed back and matches nothing.
 //!
-//! A client that filters by producer ID concludes that an unlisted producer's transaction is
-//! hanging. Such a request therefore gets `COORDINATOR_NOT_AVAILABLE (15)` while a slot is corrupt.
-//! Other requests list the readable slots.
+//! Transaction state is divided into slots, one file each. A client that filters by producer ID
+//! concludes that the transaction of a producer missing from the response is hanging. Such a
+//! request therefore gets `COORDINATOR_NOT_AVAILABLE (15)` while a slot is corrupt. Other requests
+//! list the readable slots.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

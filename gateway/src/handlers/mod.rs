@@ -72,11 +72,12 @@ use crate::protocol::wire::codec;
 const BUDGETED_RESPONSE_MIN: usize = 64 << 10;
 
 impl Broker {
-    /// Runs a request's first stage, in order with the other requests of its connection. The
-    /// returned [`Staged`] holds the second stage. This is the whole gateway without sockets, as
-    /// the simulation drives it. The first stage waits only for conflicting earlier requests or, in
-    /// Produce, for validation and transaction verification. The future must not be dropped before
-    /// it completes (`INV-W2`).
+    /// Handles a request. This is the whole gateway without sockets, as the simulation drives it.
+    ///
+    /// This future is the request's first stage: the work that runs in order with the other
+    /// requests of its connection. It waits only for conflicting earlier requests or, in Produce,
+    /// for validation and transaction verification, and must not be dropped before it completes
+    /// (`INV-W2`). The returned [`Staged`] holds the response, or a future that yields it.
     pub async fn call(
         self: &Arc<Self>,
         context: &RequestContext,
@@ -195,8 +196,8 @@ async fn handle(
 }
 
 /// Waits for the connection's earlier requests with the same transactional ID, producer or group
-/// (`INV-W2`). Returns a [`Turn`] if later ones must wait for this request. Produce does its own
-/// ordering, and the remaining APIs need none here.
+/// (`INV-W2`). Returns a lock on those keys if later requests must wait for this one. Produce does
+/// its own ordering, and the remaining APIs need none here.
 async fn await_ordering(
     context: &RequestContext,
     request: &ApiRequest,

@@ -63,6 +63,7 @@ fn commit(
         generation: request.generation_id_or_member_epoch,
         offsets,
         retention_ms: (version <= 4 && retention != DEFAULT_RETENTION).then_some(retention),
+        // The error for a group that does not exist.
         missing: if version >= 9 {
             GroupError::GroupIdNotFound
         } else {

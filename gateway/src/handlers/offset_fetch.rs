@@ -57,7 +57,8 @@ pub(crate) fn handle(
     }))
 }
 
-/// The groups whose ownership this broker cannot confirm. Their offsets may be stale (INV-V2).
+/// The groups that this broker cannot confirm it still coordinates. Their offsets may be stale
+/// (INV-V2).
 type Unconfirmed = BTreeMap<StrBytes, GroupError>;
 
 async fn unconfirmed_groups(
@@ -68,6 +69,7 @@ async fn unconfirmed_groups(
     let batched = request.groups.iter().map(|group| &group.group_id);
     let (mut unconfirmed, mut by_slot) = (Unconfirmed::new(), BTreeMap::new());
     for group in batched.chain((version < 8).then_some(&request.group_id)) {
+        // Groups that hash to the same slot share a coordinator, so one check covers them all.
         let slot = broker.offsets().held_slot(group);
         let confirmed = match by_slot.get(&slot) {
             Some(known) => *known,

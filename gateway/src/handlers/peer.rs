@@ -1,4 +1,5 @@
-//! Requests from other brokers. Each is served here and never passed on.
+//! Serves requests from other brokers: transaction checks, forwarded admin requests and wake-up
+//! hints. Each is served locally and never passed on.
 
 use std::sync::Arc;
 
@@ -38,6 +39,7 @@ impl Broker {
                 let added = txns.add_groups(&txn.id, txn.session, &group, class, client);
                 added.await.map(Response::Added)
             }
+            // Despite its name, this queries decided transactions whose markers may be unwritten.
             Request::Undecided(producers) => {
                 txns.undecided(&producers).await.map(Response::Undecided)
             }
@@ -57,6 +59,9 @@ impl Broker {
         Some(outcome.unwrap_or_else(Response::Failed))
     }
 
+    /// Reads a change on shared storage without waiting for the next poll: markers queued for this
+    /// broker (`Queue`), markers that it queued and that are now written (`Done`), newly fenced
+    /// producers (`Fences`), or new leaders and coordinators (`Assignment`).
     async fn handle_hint(&self, hint: Hint) {
         match (hint, self.node()) {
             (Hint::Queue, _) => self.wakes().receive.notify_one(),

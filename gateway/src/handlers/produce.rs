@@ -11,8 +11,7 @@
 //!
 //! A transaction's first batch on a partition is queued only after verification with the
 //! coordinator (KIP-890), which waits at most 100 ms. Meanwhile, other producers' transactional
-//! requests on the connection proceed, and later non-transactional batches wait in their first
-//! stage.
+//! requests on the connection proceed, and later non-transactional batches wait.
 
 mod compressed;
 mod leader;
@@ -50,7 +49,7 @@ type Position = (usize, usize);
 /// leader's own append completes even if the timeout is zero or negative.
 const COMMIT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// One partition of the request after the first stage.
+/// Whether a partition's batch was rejected or passed to the log. `ticket` yields the result.
 enum Outcome {
     Rejected(Rejection),
     Appending {
@@ -63,6 +62,7 @@ enum Outcome {
 /// Why a batch is rejected without being queued.
 enum Rejection {
     Code(ResponseError),
+    /// The validation error, and the log start offset if the response reports it.
     Invalid(ValidateError, Option<i64>),
 }
 
@@ -86,8 +86,8 @@ struct PendingAppend {
     validated: Validations,
 }
 
-/// The first stage validates, verifies, deduplicates and queues the batches. The second stage waits
-/// for their commits.
+/// Validates, verifies, deduplicates and queues the batches in connection order. The returned
+/// [`Staged`] waits for their commits, while the connection reads its next request.
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -271,6 +271,8 @@ impl PendingAppend {
         let admitted = self.context.admitted.clone();
         let validate_now = || validate::batch(records, &hosted.rules, now_ms);
         match validated.unwrap_or_else(validate_now) {
+            // A broker that has lost contact with its cluster may have been replaced. It records
+            // the rejection, so that the producer's later batches cannot overtake the retry.
             Ok(valid) if !self.broker.is_current() => {
                 partition.redirect(valid.batch.header());
                 reject(ResponseError::NotLeaderOrFollower)
@@ -356,6 +358,7 @@ fn unacknowledged(outcomes: Vec<(Position, Outcome)>, version: i16) -> Staged<Ap
     if queued.is_empty() {
         return Staged::Silent;
     }
+    // `Unsaid` sends no response, but lets a failed write close the connection.
     Staged::Unsaid(Box::pin(async move {
         for ticket in queued {
             if let Err(error) = ticket.outcome().await {

@@ -1,4 +1,5 @@
-//! Fixed responses: SASL requests outside an exchange are rejected, and there are no client quotas.
+//! Fixed responses. The authentication layer serves SASL exchanges, so a SASL request that reaches
+//! a handler is outside one and is rejected. There are no client quotas.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages as kp;

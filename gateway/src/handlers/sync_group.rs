@@ -43,6 +43,7 @@ pub(crate) fn handle(
     };
     match broker.groups().sync(&request.group_id, sync) {
         Reply::Now(reply) => Staged::Now(build_response(reply)),
+        // `Parked` releases the request's memory, which the leader's request may need.
         Reply::Later(reply) => Staged::Parked(Box::pin(async move {
             build_response(reply.await.unwrap_or(Err(GroupError::NotCoordinator)))
         })),

@@ -102,6 +102,7 @@ impl Commit {
         }
     }
 
+    /// Adds the offsets to the group as pending, and returns the write that makes them durable.
     fn stage(
         &self,
         broker: &Broker,

@@ -68,6 +68,7 @@ async fn query_pending_markers(
     let producers: BTreeSet<_> = producers
         .map(|marker| ProducerId(marker.producer_id.0))
         .collect();
+    // This finds the transactions that are decided, but whose markers may still be unwritten.
     let found = broker.coordinators().undecided(&producers).await;
     let mut found = found.map_err(error_code::pending_markers)?;
     // Recheck the local coordinator. There is no await between here and queueing, so the marker of

@@ -1,6 +1,7 @@
-//! Holds a request's share of the memory budget until its response is written. A handler that keeps
-//! bytes of the request holds the share for longer. A parked response holds none: it may be waiting
-//! for other requests, which must not in turn wait for its memory.
+//! Holds a request's share of the memory budget (`admitted`) until its response is written. A
+//! handler that keeps bytes of the request holds the share for longer. A long-waiting (`Parked`)
+//! response, such as JoinGroup's, holds none: it may be waiting for other requests, which must not
+//! in turn wait for its memory.
 //!
 //! This layer never waits. The connection's reader applies back-pressure by waiting for the budget
 //! before it reads the body.
@@ -53,7 +54,7 @@ where
     }
 }
 
-/// Holds the request's memory share during the first stage.
+/// Holds the request's memory share while the inner service runs.
 #[derive(Debug)]
 pub struct AdmitFuture<F> {
     inner: F,

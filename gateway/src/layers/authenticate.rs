@@ -63,6 +63,7 @@ where
             return Either::Right(self.inner.call(request));
         };
         let Some(session) = security.session(connection.id) else {
+            // `Over` closes the connection without logging a reason.
             return Either::Left(ready(Err(CloseReason::Over)));
         };
         let admission = (session.lock()).admit(request.key, request.version, request.received);
@@ -95,6 +96,7 @@ fn exchange(
         _ => return Err(CloseReason::Internal),
     };
     let staged = if session.has_failed() {
+        // Delaying the failure slows down password guessing.
         let delay = security.clock.sleep(security.config.failure_delay);
         Staged::Parked(Box::pin(async move {
             delay.await;
@@ -120,6 +122,7 @@ fn handshake(
     let offered = sasl.mechanisms.iter();
     let names = offered.clone().map(|it| StrBytes::from_static_str(it.name));
     let mut response = kp::SaslHandshakeResponse::default().with_mechanisms(names.collect());
+    // The SCRAM challenge for an unknown user imitates this credential, to hide which users exist.
     let decoy = security.node.security().decoy.clone();
     session.begin(offered.copied().find(|it| it.name == mechanism), decoy);
     if session.has_failed() {

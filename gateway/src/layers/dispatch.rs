@@ -41,7 +41,8 @@ impl<S: ApiService> Service<DecodedRequest> for Dispatch<S> {
     }
 }
 
-/// Runs the handler's first stage, and adds the version and correlation id to its result.
+/// Awaits the handler, and adds the version and correlation ID that are needed to encode its
+/// response. The response itself may still be pending ([`Staged`]).
 pub struct DispatchFuture {
     inner: BoxFuture<'static, Staged<ApiResponse>>,
     version: i16,

@@ -1,5 +1,5 @@
 //! Decodes a frame: parses the header, validates the body against its schema, and only then runs
-//! the decoder (`INV-W1`).
+//! the decoder, which trusts the lengths in its input (`INV-W1`).
 //!
 //! A malformed frame closes the connection, as in Kafka. An outer layer has checked the version.
 

@@ -138,7 +138,7 @@ where
                 Staged::Now(_) | Staged::Later(_) | Staged::Parked(_) => {
                     ordered.timing = Some(timing);
                 }
-                // No response will be written, so the request ends here.
+                // No response will be written (acks=0, or a close), so the request ends here.
                 Staged::Silent | Staged::Unsaid(_) | Staged::Close(_) => {
                     timing.finish(this.clock.monotonic());
                 }

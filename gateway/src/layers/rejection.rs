@@ -1,4 +1,4 @@
-//! Rejects a whole request with one error code.
+//! Rejects a whole request with one error code, for the ACL and fault injection layers.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
@@ -8,7 +8,7 @@ use crate::broker::Broker;
 use crate::layers::request::{DecodedRequest, Ordered};
 use crate::protocol::api::{ApiRequest, CloseReason, Staged};
 
-/// Responds with the rejection from the API's facts, or closes the connection if it has none.
+/// Builds the API's error response, or closes the connection if the request cannot have one.
 pub(super) fn reject(
     broker: &Broker,
     request: &DecodedRequest,
@@ -28,7 +28,8 @@ pub(super) fn reject(
     Ok(Ordered::new(staged, version, request.correlation_id))
 }
 
-/// The batches will be retried, so those in flight after them must not take their place.
+/// Records the rejection on each partition, so that the producer's later in-flight batches cannot
+/// overtake the retry.
 fn redirect(broker: &Broker, request: &ProduceRequest) {
     for requested in &request.topic_data {
         let hosted = broker.topic_by_name(&requested.name);

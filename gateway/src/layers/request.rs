@@ -39,8 +39,8 @@ pub struct DecodedRequest {
     pub request: ApiRequest,
 }
 
-/// The result of a request's first stage (see `crate::protocol::api`), with the data that the
-/// connection's writer needs to send the response.
+/// A request whose effects are now ordered among those of its connection, so that the next request
+/// can be read. Holds what the connection's writer needs to send the response.
 #[derive(Debug)]
 pub struct Ordered {
     /// The response, a future for it, or the decision to send none.

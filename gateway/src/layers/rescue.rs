@@ -1,8 +1,8 @@
 //! Confines the errors and panics of inner layers to their own connection.
 //!
 //! An inner error closes the connection, as Kafka does when it cannot respond. So does a panic in
-//! either stage. Errors with a Kafka error code never get here, because handlers put them in the
-//! response. Above this layer the stack is infallible.
+//! the call or in the response future that it returns. Errors with a Kafka error code never get
+//! here, because handlers put them in the response. Above this layer the stack is infallible.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -68,7 +68,7 @@ where
     }
 }
 
-/// Runs the first stage, and turns an error or panic into [`Staged::Close`].
+/// Runs the inner call, and turns an error or panic into [`Staged::Close`].
 #[derive(Debug)]
 pub struct RescueFuture<F> {
     inner: Result<F, CloseReason>,

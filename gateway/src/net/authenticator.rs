@@ -44,8 +44,9 @@ const TOKEN_HEADER: &[u8] = b"\0\x24\0\0\0\0\0\0\xff\xff";
 #[derive(Debug)]
 pub(super) struct Authenticator {
     security: Arc<Security>,
-    /// Bounded by `waiting`.
+    /// The authentication thread's queue. Bounded by `handshakes`.
     jobs: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
+    /// Cancels the handshakes in progress, by connection ID and so oldest first.
     waiting: Mutex<BTreeMap<u64, CancellationToken>>,
 }
 
@@ -177,6 +178,7 @@ impl Handshake {
             let response = match ordered.answer {
                 Staged::Now(response) => response,
                 Staged::Later(response) | Staged::Parked(response) => response.await,
+                // `Over` means that there is nothing more to log.
                 Staged::Close(reason) if reason != CloseReason::Over => {
                     return Err(invalid(reason));
                 }

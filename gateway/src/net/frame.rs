@@ -73,15 +73,15 @@ pub enum FrameError {
     Io(#[from] io::Error),
 }
 
-/// Progress of the frame being received, for the sweeper. Times are monotonic milliseconds, and 0
-/// means unset.
+/// Progress of the frame being received, for the sweeper task that closes stalled connections.
+/// Times are monotonic milliseconds, and 0 means unset.
 #[derive(Debug, Default)]
 pub struct ReadProgress {
     /// The budget pools in which the frame has a reservation.
     parts: AtomicU8,
     /// The frame's deadline. 0 unless an incomplete frame has a reservation.
     deadline_ms: AtomicU64,
-    /// When the frame last advanced by [`PROGRESS`] bytes. 0 while it waits for the budget.
+    /// When the frame last advanced by [`PROGRESS_BYTES`]. 0 while it waits for the budget.
     advanced_ms: AtomicU64,
     /// When the connection last received any bytes.
     received_ms: AtomicU64,
@@ -185,8 +185,8 @@ impl FrameReader {
     }
 
     /// Waits for the first bytes of the next frame (true) or the end of the stream (false). Cancel
-    /// safe. If `is_next_session` is false, the request cannot start yet, so no budget is reserved
-    /// for it.
+    /// safe. If `can_start` is false, the request must wait for an earlier one, so no budget is
+    /// reserved for it.
     ///
     /// # Errors
     /// If the socket failed.

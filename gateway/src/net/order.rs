@@ -1,10 +1,10 @@
 //! Makes a connection's requests take effect in the order in which they were sent (`INV-W2`).
 //!
 //! Apache Kafka reads a connection's next request only after it has responded to the last one.
-//! Here, requests of some APIs *overlap*: the stack's first stage fixes the order of their effects,
-//! so the next such request can start before they are durable and share their fsync. All other
-//! requests are *exclusive*: one starts after all earlier requests are *settled* (their responses
-//! are ready), and no later request is read until it is settled too.
+//! Here, requests of some APIs *overlap*: once one has queued its effects in order, the next such
+//! request can start before they are durable and share their fsync. All other requests are
+//! *exclusive*: one starts after all earlier responses are ready, and no later request is read
+//! until its own response is ready.
 //!
 //! [`crate::protocol::turns`] orders overlapping requests for the same transactional ID, producer
 //! or group.
@@ -40,14 +40,14 @@ pub fn overlaps(key: i16, version: i16) -> bool {
 pub struct Pipeline {
     /// Number of requests queued for a response so far.
     ordered: u64,
-    /// Number of requests that must be settled before an exclusive request starts.
+    /// Number of responses that must be ready before an exclusive request starts.
     before_exclusive: u64,
-    /// Number of requests that must be settled before any request starts.
+    /// Number of responses that must be ready before any request starts.
     before_any: u64,
     settled: watch::Receiver<u64>,
 }
 
-/// The writer's handle for counting settled requests, which [`Pipeline`] waits on.
+/// The writer's handle for counting ready responses, which [`Pipeline`] waits on.
 #[derive(Debug)]
 pub struct Settled(watch::Sender<u64>);
 
@@ -69,7 +69,7 @@ impl Pipeline {
         *self.settled.borrow() >= self.before_any
     }
 
-    /// Waits until [`Pipeline::is_free`] holds. Returns false if the writer has ended. Cancel safe.
+    /// Waits for [`Pipeline::can_overlap`]. Returns false if the writer has ended. Cancel safe.
     pub async fn free(&mut self) -> bool {
         self.reach(self.before_any).await
     }
@@ -79,8 +79,7 @@ impl Pipeline {
         *self.settled.borrow() >= self.before_exclusive
     }
 
-    /// Waits until [`Pipeline::is_settled`] holds. Returns false if the writer has ended. Cancel
-    /// safe.
+    /// Waits for [`Pipeline::is_idle`]. Returns false if the writer has ended. Cancel safe.
     pub async fn settled(&mut self) -> bool {
         self.reach(self.before_exclusive).await
     }
@@ -92,7 +91,7 @@ impl Pipeline {
             .is_ok()
     }
 
-    /// Counts a request that will get a response. `later` means that the response is not ready yet.
+    /// Counts a request that will get a response. `is_pending` means that it is not ready yet.
     pub fn add(&mut self, overlaps: bool, later: bool) {
         self.ordered += 1;
         if later {

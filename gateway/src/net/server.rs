@@ -352,6 +352,7 @@ async fn sweep(shared: Arc<ServerShared>) {
         }
         let now = shared.env.clock.monotonic();
         let contended = Contended {
+            // `answers` is the memory budget for responses.
             answers: shared.connection.answers.is_contended(),
             requests: shared.connection.budget.contended(),
         };

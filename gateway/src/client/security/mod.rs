@@ -40,6 +40,7 @@ impl Security {
     /// Reads the file, and the key and certificate files that it names. Keys that are not
     /// about TLS or SASL are ignored.
     pub fn read(path: &str) -> Result<Self, String> {
+        // The limit is 1 MiB.
         let text = read_text(Path::new(path), 1).map_err(|error| error.to_string())?;
         Self::parse(&text)
     }
@@ -107,7 +108,7 @@ impl Properties {
         items.map(str::trim).filter(|it| !it.is_empty()).collect()
     }
 
-    /// Fails for a key of this family that has a value and would be ignored.
+    /// Fails if a key with the prefix `family` has a value that would be silently ignored.
     fn reject_unsupported(
         &self,
         family: &str,

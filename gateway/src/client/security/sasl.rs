@@ -138,6 +138,7 @@ fn prove(
         "{iterations} SCRAM iterations are not allowed"
     );
     let [key, server_key] = scram.keys(&scram.salted(password, &salt, iterations));
+    // `biws` is the base64 of the header `n,,`, which means no channel binding.
     let last = format!("c=biws,r={combined_nonce}");
     let signed = format!("{first},{challenge},{last}");
     let proof = scram.mask(&key, &scram.hash(&key), &signed);

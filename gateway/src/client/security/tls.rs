@@ -1,4 +1,4 @@
-//! TLS connections, with the trust and the client certificate of a properties file.
+//! Client TLS connections, with the trust store and key store that a properties file configures.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use super::Properties;
 use crate::client::error::ClientError;
 use crate::config::keystore::{Passwords, Store};
 
-/// The keys of Java's stores: a file, and the text that may replace it. librdkafka's keys follow.
+/// The config keys of a store: Java's, then librdkafka's. Java's first key names a file, and the
+/// others are inline alternatives to it.
 const KEYSTORE: [&[&str]; 2] = [
     &[
         "ssl.keystore.location",
@@ -69,8 +70,8 @@ impl Tls {
         Ok(Self(Arc::new(config)))
     }
 
-    /// Trusts the system's certificates, or those of `SSL_CERT_FILE`. A local port needs no proof,
-    /// and its certificate rarely names the loopback address.
+    /// Trusts the system's certificates, or those of `SSL_CERT_FILE`. A loopback connection is not
+    /// verified: it cannot leave the host, and certificates rarely name that address.
     pub(in crate::client) fn for_admin_port(is_local: bool) -> Result<Self, String> {
         let key = "enable.ssl.certificate.verification".to_owned();
         Self::new(&Properties([(key, (!is_local).to_string())].into()))
@@ -169,7 +170,7 @@ fn trusted(properties: &Properties) -> Result<Option<Vec<CertificateDer<'static>
     ))
 }
 
-/// Merges what these keys hold or point to; `None` if none is set.
+/// Merges the inline values and files of these config keys into one store; `None` if none is set.
 fn load(
     properties: &Properties,
     [java, librdkafka]: [&[&str]; 2],

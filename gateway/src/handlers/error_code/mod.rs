@@ -41,6 +41,7 @@ pub fn append(error: &AppendError, version: i16) -> ResponseError {
         // Only markers fail this way.
         AppendError::CoordinatorFenced => ResponseError::TransactionCoordinatorFenced,
         AppendError::NotLeader => ResponseError::NotLeaderOrFollower,
+        // `Settling` means that the partition is recovering from a failed write.
         AppendError::Settling | AppendError::Uncertain | AppendError::TimedOut => {
             ResponseError::RequestTimedOut
         }
@@ -122,6 +123,7 @@ pub fn topic(error: &TopicError) -> ResponseError {
         TopicError::InvalidName(_) => ResponseError::InvalidTopicException,
         TopicError::Exists(_) => ResponseError::TopicAlreadyExists,
         TopicError::Unknown => ResponseError::UnknownTopicOrPartition,
+        // `NoRoom` means that the cluster's partition limit would be exceeded.
         TopicError::TooManyPartitions { .. }
         | TopicError::NotMorePartitions(_)
         | TopicError::NoRoom(_) => ResponseError::InvalidPartitions,
@@ -134,7 +136,7 @@ pub fn topic(error: &TopicError) -> ResponseError {
     }
 }
 
-/// The Metadata code for a failed topic lookup. A corrupt topic makes clients retry.
+/// The Metadata code for a failed topic lookup. A corrupt (`Damaged`) topic makes clients retry.
 pub fn no_topic_in_metadata(reason: NoTopic) -> ResponseError {
     match reason {
         NoTopic::Unknown => ResponseError::UnknownTopicOrPartition,

@@ -54,15 +54,17 @@ pub fn not_in_txn(version: i16) -> ResponseError {
     }
 }
 
-/// The TxnOffsetCommit code for a failure to stage the offsets.
+/// The TxnOffsetCommit code for a failure to stage the offsets: to store them as pending.
 pub fn stage(error: StageError, version: i16) -> ResponseError {
     match error {
+        // The outcome of an earlier write is still unknown, so the client must retry.
         StageError::Prepare(PrepareError::Unsettled) => {
             for_old_versions(ResponseError::CoordinatorLoadInProgress, version)
         }
         StageError::Prepare(PrepareError::TooLarge) => ResponseError::InvalidCommitOffsetSize,
         StageError::Decided => not_in_txn(version),
         StageError::StaleEpoch => ResponseError::InvalidProducerEpoch,
+        // The producer's previous transaction is still pending in this group.
         StageError::EarlierOpen => ResponseError::ConcurrentTransactions,
         StageError::TopicGone => ResponseError::UnknownTopicOrPartition,
     }

@@ -7,7 +7,8 @@ use crate::broker::txns::VerifyError;
 
 /// The code for a batch that the transaction coordinator did not verify.
 pub(crate) fn unverified(why: VerifyError, version: i16) -> ResponseError {
-    // Only clients from v12 expect `CONCURRENT_TRANSACTIONS (51)` in a Produce response.
+    // Only clients from v12 expect `CONCURRENT_TRANSACTIONS (51)` in a Produce response. All retry
+    // `NOT_ENOUGH_REPLICAS (19)`, so it replaces the coordinator's retriable errors.
     let busy = if version >= 12 {
         ResponseError::ConcurrentTransactions
     } else {

@@ -36,7 +36,8 @@ pub(super) struct ReadResult {
 }
 
 /// Reads until there are `min_bytes`, a partition fails or `max_wait` expires. No records are held
-/// while waiting: they are read again afterwards.
+/// while waiting: they are read again afterwards. `preemptible` is request memory that the poll
+/// holds, and releases by ending early if another request needs it.
 pub(super) async fn poll(
     broker: &Broker,
     targets: &mut [Target],
@@ -198,7 +199,7 @@ pub(super) fn overhead_bytes(partitions: usize) -> usize {
     }
 }
 
-/// The most record bytes that the request's limits allow; `None` if no partition has new records.
+/// Maximum record bytes within the request's limits; `None` if no partition has new records.
 fn max_record_bytes(targets: &[Target], limits: Limits) -> Option<usize> {
     let readable = targets.iter().filter(|target| {
         let led = target.partition.as_ref().ok();

@@ -19,6 +19,7 @@ impl PendingAppend {
             return;
         }
         let mut validated = Validations::new();
+        // Bytes that may be decompressed on this async worker before a blocking thread takes over.
         let mut inline_budget = DECOMPRESSED_ON_WORKER_MAX;
         let topics = self.request.topic_data.iter().zip(&self.hosted);
         for (t, (topic, hosted)) in topics.enumerate() {

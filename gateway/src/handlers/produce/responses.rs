@@ -68,6 +68,7 @@ pub(super) fn appended(
     response.base_offset = appended.base_offset;
     response.log_start_offset = appended.log_start;
     response.log_append_time_ms = match (appended.duplicate_of, timestamp) {
+        // As in Kafka, a duplicate gets the timestamp of the original batch.
         (Some(max_timestamp), _) => max_timestamp,
         (None, Timestamp::LogAppend(ms)) => ms,
         (None, Timestamp::Create) => -1,

@@ -9,7 +9,7 @@ use kafka_protocol::messages as kp;
 use crate::handlers::text;
 use crate::protocol::api::{ApiRequest, ApiResponse};
 
-/// Returns the response, or `KAFKA_STORAGE_ERROR (56)` if the write to the volume failed.
+/// Returns the response, or `KAFKA_STORAGE_ERROR (56)` if the change could not be stored.
 pub(crate) fn or_storage_error(
     request: &ApiRequest,
     outcome: Result<ApiResponse, NodeError>,
@@ -76,6 +76,7 @@ pub(crate) fn failed(request: &ApiRequest, error: ResponseError, why: &str) -> A
             failed!(AlterUserScramCredentials.results, users, |to, of| to.user =
                 of)
         }
+        // UpdateFeatures is the only other controller API.
         _ => {
             let response = kp::UpdateFeaturesResponse::default().with_error_code(code);
             ApiResponse::UpdateFeatures(Box::new(response.with_error_message(Some(text(why)))))

@@ -1,4 +1,5 @@
-//! Finds a partition for a request that reads its offsets.
+//! Finds a partition for a request that reads its offsets. Leadership is confirmed first, because a
+//! replaced leader's stale offsets could make a consumer reset its position.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use crate::broker::{Broker, OwnershipChecks};
 use crate::handlers::error_code;
 use crate::partition::Partition;
 
-/// Returns the partition after confirming on the volume that this broker still leads it (INV-V2).
+/// Returns the partition after confirming on shared storage that this broker still leads it
+/// (INV-V2). `checks` caches the confirmations of one request.
 pub(crate) async fn confirmed_partition(
     broker: &Broker,
     topic: &StrBytes,
@@ -27,5 +29,6 @@ pub(crate) async fn confirmed_partition(
     let (hosted, _) = find()?;
     let leads = broker.confirm_leader(&hosted, index, confirmed).await;
     leads.map_err(|error| error_code::read(&error))?;
+    // Look it up again, because it may have been closed or reopened during the check.
     find().map(|(_, partition)| partition)
 }

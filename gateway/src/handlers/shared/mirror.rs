@@ -1,4 +1,5 @@
-//! Authorization for creating, importing into and promoting mirror topics.
+//! Authorization for mirror topics, which are read-only copies of another cluster's topics: who may
+//! create one, import batches into it, or promote it to a writable topic.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;

@@ -82,7 +82,7 @@ impl Outcomes {
         partitions.any(|(_, code)| *code != Some(ResponseError::UnknownTopicOrPartition))
     }
 
-    /// Error codes by topic and partition. `failed`, if set, applies to every existing partition.
+    /// Error codes by topic and partition. `group_error` applies to every existing partition.
     pub(crate) fn codes(
         self,
         failed: Option<ResponseError>,

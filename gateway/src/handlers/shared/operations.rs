@@ -1,4 +1,5 @@
-//! The ACL operations of each resource type, as `authorized_operations` bit fields.
+//! The ACL operations of each resource type, as `authorized_operations` bit fields. The bit numbers
+//! are Kafka's `AclOperation` codes.
 
 /// The value when the client did not request authorized operations.
 pub(crate) const OMITTED: i32 = i32::MIN;

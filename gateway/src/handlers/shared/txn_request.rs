@@ -14,8 +14,8 @@ use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// Polls the response future once, so that its state change is queued before the connection's next
-/// request is read and the two can share a write. The rest runs while the request holds its turn
-/// (`crate::protocol::turns`), which delays later requests for the same transactional ID.
+/// request is read and the two can share a write. The connection's later requests for the same
+/// transactional ID wait until the future completes.
 pub(crate) fn start(
     response: impl Future<Output = ApiResponse> + Send + 'static,
 ) -> Staged<ApiResponse> {

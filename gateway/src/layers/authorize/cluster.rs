@@ -1,4 +1,5 @@
-//! The rules of the APIs about the cluster and configs.
+//! ACL checks for the cluster and config APIs. Each returns a [`Ruling`]: pass the request on, edit
+//! the handler's response, or respond without calling the handler.
 
 use coordinator::machine::acl::Operation::{Alter, Describe, DescribeConfigs};
 use coordinator::machine::acl::{CLUSTER, Resource};
@@ -20,6 +21,7 @@ pub(super) fn describe_configs(c: &Check<'_>, request: &mut kp::DescribeConfigsR
     )
 }
 
+/// DescribeCluster needs no permission, but reports only the client's own authorized operations.
 pub(super) fn describe(c: &Check<'_>) -> Ruling {
     let access = c.access.clone();
     Ruling::Amend(amend!(DescribeCluster, |body| {

@@ -1,4 +1,6 @@
-//! The rules of the APIs about groups and their offsets.
+//! ACL checks for the group and offset APIs. `authorize_each!` turns a request's denied items into
+//! error entries of the response, and `amend!` edits a response to hide what the client may not
+//! see.
 
 use std::collections::BTreeSet;
 

@@ -145,6 +145,7 @@ where
                 return Either::Left(Box::pin(self.inner.call(request).map_ok(|mut ordered| {
                     let denied = ResponseError::TopicAuthorizationFailed.code();
                     ordered.answer = match ordered.answer {
+                        // With acks=0 there is no response, so only a close can report the denial.
                         Staged::Silent | Staged::Unsaid(_) => {
                             Staged::Close(CloseReason::UnacknowledgedError(denied))
                         }

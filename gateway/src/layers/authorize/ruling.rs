@@ -11,6 +11,7 @@ use crate::handlers::shared::config_resource::{GROUP, TOPIC};
 use crate::protocol::api::ApiResponse;
 use crate::security::Access;
 
+/// An edit of the handler's response.
 pub(super) type Amend = Box<dyn FnOnce(ApiResponse) -> ApiResponse + Send>;
 
 /// The authorization decision for a request.
@@ -43,6 +44,7 @@ pub(super) struct Check<'a> {
 pub(super) type Allowed = Result<(), ResponseError>;
 
 impl Check<'_> {
+    /// Requires a permission. A denial returns the resource type's authorization error.
     pub(super) fn need(&self, operation: Operation, resource: Resource, name: &str) -> Allowed {
         let is_allowed = self.access.authorize(operation, resource, name);
         is_allowed.then_some(()).ok_or(match resource {
@@ -66,7 +68,8 @@ impl Check<'_> {
         }
     }
 
-    /// Setting a mirror config requires the same permission as importing records.
+    /// A config that makes a topic a mirror of another cluster's, or promotes one, requires the
+    /// same permission as importing records into it.
     pub(super) fn need_to_set<'a>(&self, mut names: impl Iterator<Item = &'a StrBytes>) -> Allowed {
         let is_allowed = !names.any(|name| is_mirror_config(name)) || self.access.authorize_admin();
         (is_allowed.then_some(())).ok_or(ResponseError::ClusterAuthorizationFailed)

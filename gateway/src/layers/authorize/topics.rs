@@ -1,4 +1,5 @@
-//! The rules of the APIs about topics and their records.
+//! ACL checks for the topic and record APIs. `authorize_each!` removes denied topics from the
+//! request; its last two arguments name the response's list and fill in each error entry.
 
 use coordinator::machine::acl::Operation::{
     Alter, ClusterAction, Delete, Describe, DescribeConfigs, Read, Write,

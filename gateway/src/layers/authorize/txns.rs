@@ -1,4 +1,5 @@
-//! The rules of the APIs about transactions.
+//! ACL checks for the transaction APIs. A denial fails the request or the denied ID. Describe and
+//! list responses are also edited (`amend!`) to omit what the client may not describe.
 
 use coordinator::machine::acl::Operation::{ClusterAction, Describe, IdempotentWrite, Write};
 use coordinator::machine::acl::Resource::{Topic, TransactionalId};

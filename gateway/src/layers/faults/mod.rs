@@ -1,4 +1,5 @@
-//! Injects faults into decoded requests. Without `enable.faults` it passes every request on.
+//! Injects faults into decoded requests, so that users can test how their clients handle errors,
+//! delays and fencing. Without `enable.faults` it passes every request on.
 
 mod rule;
 mod subject;
@@ -31,7 +32,7 @@ const RULES_MAX: usize = 1000;
 #[derive(Debug)]
 pub(crate) struct Injector {
     broker: Arc<Broker>,
-    /// Allocates fault IDs, which request faults and marker holds share.
+    /// The faults that delay transaction markers. Used here only to allocate unique fault IDs.
     holds: Arc<Holds>,
     rules: Mutex<Vec<Rule>>,
     /// When each simulated coordinator move ends, on the monotonic clock.
@@ -135,6 +136,7 @@ impl Injector {
         txns.init_producer_id(id, &request).await.map(drop)
     }
 
+    /// Applies `effect` to a request. `id` is the request's transactional ID.
     async fn inject(
         self: Arc<Self>,
         (effect, id): (Effect, Option<String>),

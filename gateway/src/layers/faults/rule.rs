@@ -1,4 +1,5 @@
-//! Validates fault rules and decides when they fire, using only the seed and the match count.
+//! Validates fault injection rules and decides when they fire. The decision uses only the seed and
+//! the match count, so that a test run is reproducible.
 
 use std::time::Duration;
 
@@ -18,10 +19,14 @@ const MS_MAX: u64 = 60_000;
 pub(super) enum Effect {
     Error(ResponseError),
     Disconnect,
+    /// Applies the request, then closes the connection instead of responding.
     LoseResponse,
     Delay(Duration),
+    /// Bumps the producer epoch before the request runs.
     Fence,
+    /// Aborts the open transaction before the request runs, as its timeout would.
     Timeout,
+    /// Returns `NOT_COORDINATOR (16)`, then `COORDINATOR_LOAD_IN_PROGRESS (14)` for this long.
     Move(Duration),
 }
 
@@ -75,6 +80,7 @@ fn invalid(field: &'static str, why: &str) -> FaultError {
     FaultError::Invalid(field, why.to_owned())
 }
 
+/// Parses a Kafka error from its number or name.
 fn error(name: &str) -> Option<ResponseError> {
     let named = || (-1..1000).find(|code| error_name::name(*code).eq_ignore_ascii_case(name));
     let error = ResponseError::try_from_code(name.parse().ok().or_else(named)?);

@@ -1,4 +1,4 @@
-//! The attributes of a request that fault rules match on.
+//! The attributes of a request that fault injection rules match on.
 
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
@@ -73,6 +73,7 @@ impl<'a> Subject<'a> {
     pub(super) fn coordinator_key(&self) -> Option<CoordinatorKey> {
         COORDINATED.iter().find(|api| **api as i16 == self.key)?;
         match (self.request, self.group) {
+            // AddOffsetsToTxn names a group, but goes to the transaction coordinator.
             (ApiRequest::AddOffsetsToTxn(_), _) | (_, None) => Some(CoordinatorKey::Transaction(
                 self.transactional_id?.to_owned(),
             )),

@@ -24,7 +24,7 @@ pub struct Activity {
     last_ms: AtomicU64,
     /// When the current socket write began to wait, or 0 if there is none.
     blocked_since_ms: AtomicU64,
-    /// When the current batch of responses began or last advanced by [`PROGRESS`] bytes, or 0 if
+    /// When the current batch of responses began or last advanced by [`PROGRESS_BYTES`], or 0 if
     /// there is none.
     slow_since_ms: AtomicU64,
     /// Number of responses not yet written.
@@ -66,7 +66,7 @@ pub struct Contended {
 pub(super) struct HeldBytes([usize; POOL_COUNT]);
 
 impl HeldBytes {
-    /// Attributes a request's `bytes` to every pool in which `admitted` has a reservation.
+    /// Attributes a request's `bytes` to every pool in which it has a reservation.
     pub(super) fn new(bytes: usize, admitted: &Admitted) -> Self {
         let each = admitted.pools().each();
         Self(each.map(|holds| if holds { bytes } else { 0 }))

@@ -1,10 +1,10 @@
 //! A client connection: a reader task and a writer task, with responses in request order.
 //!
-//! The reader reads a frame, awaits the stack's first stage (after which the request is *ordered*),
-//! and puts the result in a bounded queue before it reads the next frame. A full queue blocks the
-//! reader, which applies backpressure to the client. An exclusive request ([`crate::net::order`])
-//! also blocks the reader until its response is ready, so later requests do not pile up in memory
-//! during a long wait.
+//! The reader reads a frame, awaits the call to the stack (the *first stage*, after which the
+//! request's effects are *ordered*), and puts the result in a bounded queue before it reads the
+//! next frame. A full queue blocks the reader, which applies backpressure to the client. A request
+//! that must run alone ([`crate::net::order`]) also blocks the reader until its response is ready,
+//! so later requests do not pile up in memory during a long wait.
 //!
 //! The writer awaits the oldest response, adds any following ones that are ready, and sends them in
 //! one vectored write. Separate threads ([`Senders`]) send data that is still in files.

@@ -1,4 +1,5 @@
-//! A connection's write buffer: response segments that are in memory or in files.
+//! A connection's write buffer. A response consists of segments: bytes in memory, or file ranges
+//! that the kernel sends without a copy.
 
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};

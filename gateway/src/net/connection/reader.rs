@@ -1,4 +1,6 @@
-//! A connection's reader task: reads requests and runs their first stages one at a time.
+//! A connection's reader task. It runs each request's *first stage*, the part that must happen in
+//! connection order, and queues the pending response for the writer. Requests such as Produce may
+//! then overlap; an *exclusive* one runs alone (see [`order`]).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -99,8 +101,8 @@ impl Reader {
     async fn wait(&mut self, until: Until) -> bool {
         loop {
             let pipeline = &mut self.pipeline;
-            // Read once: the writer may settle the last request at any moment, and a second read
-            // could choose to wait for acks=0 requests although there are none.
+            // Read once: the last response may become ready at any moment, and a second read could
+            // choose to wait for acks=0 requests although there are none.
             let is_settled = pipeline.is_settled();
             let reached = match until {
                 Until::Free => pipeline.is_free(),
@@ -169,6 +171,7 @@ impl Reader {
         let Ok(stack) = self.stack.ready().await;
         let Ok(ordered) = stack.call(request).await;
         match ordered.answer {
+            // Produce with acks=0 has no response. With `Unsaid`, its write may still fail.
             Staged::Silent => true,
             Staged::Unsaid(outcome) => {
                 self.unacknowledged.push(outcome);

@@ -28,7 +28,7 @@ type Call = (Bytes, Reply);
 
 #[derive(Debug)]
 struct Connection {
-    /// The address and the instance of the other broker.
+    /// The other broker's address and process instance. If either changes, the client reconnects.
     to: (String, u64),
     /// Dropping it closes the connection.
     calls: mpsc::Sender<Call>,
@@ -152,6 +152,7 @@ async fn exchange(
             let Some((request, reply)) = calls.recv().await else {
                 break;
             };
+            // Periodically forget the requests whose callers have stopped waiting.
             if id % QUEUE_MAX as u64 == 0 {
                 waiting.lock().retain(|_, reply| !reply.is_closed());
             }

@@ -94,7 +94,7 @@ impl Identity {
         write_frame(stream, 0, &proof).await
     }
 
-    /// `role` keeps one end's proof from being replayed as the other's.
+    /// `role` (`c` for client, `s` for server) keeps one proof from being replayed as the other.
     fn proof(&self, role: u8, hello: &[u8], challenge: &[u8]) -> io::Result<Hmac<Sha256>> {
         let mac = Hmac::new_from_slice(self.secret.bytes()).map_err(io::Error::other)?;
         Ok(mac

@@ -1,4 +1,4 @@
-//! Random valid requests of the APIs that describe and change the cluster.
+//! Random valid requests of the admin APIs, by API key, as test input for the request decoder.
 
 use bytes::Bytes;
 use kafka_protocol::messages as kp;

@@ -1,4 +1,4 @@
-//! Random valid requests of the group APIs.
+//! Random valid requests of the group APIs, as test input for the request decoder.
 
 use kafka_protocol::messages as kp;
 

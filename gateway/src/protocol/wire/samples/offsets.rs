@@ -1,4 +1,4 @@
-//! Random valid requests of the APIs for committed offsets.
+//! Random valid requests of the committed offset APIs, as test input for the request decoder.
 
 use kafka_protocol::messages as kp;
 use kp::{offset_commit_request as oc, offset_delete_request as od, offset_fetch_request as of};

@@ -1,4 +1,4 @@
-//! Random valid requests of the transaction APIs.
+//! Random valid requests of the transaction APIs, by API key, as test input for the decoder.
 
 use bytes::Bytes;
 use kafka_protocol::messages as kp;
