@@ -25,7 +25,8 @@ use crate::commands::txn::Txn;
 use crate::commands::user::User;
 use crate::commands::volume::VolumeCommand;
 
-/// The spellings of each flag that names a target, and is accepted before and after a verb.
+/// The spellings of each flag that selects a command's target: a cluster, admin port or store.
+/// These flags are accepted both before and after a subcommand.
 const TARGET_FLAGS: [&[&str]; 6] = [
     &["--bootstrap-server", "-b"],
     &["--command-config"],
@@ -193,6 +194,7 @@ pub(super) fn unknown_command() -> Option<String> {
         return None;
     }
     let names = program.get_subcommands().map(clap::Command::get_name);
+    // Similarity ranges from 0 to 1. Only a close match is suggested.
     let scored = names.map(|name| (strsim::jaro_winkler(&word.to_lowercase(), name), name));
     let hint = match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
         Some((score, name)) if score > 0.7 => format!("Did you mean '{name}'?"),
@@ -201,13 +203,14 @@ pub(super) fn unknown_command() -> Option<String> {
     Some(format!("unknown command '{word}'. {hint}"))
 }
 
-/// The error for a flag that names one target before a verb and another after it. clap rejects
-/// other repetitions, but here it would ignore the first value.
+/// The error for a flag that names one target before a subcommand and another after it. clap
+/// rejects other repetitions, but here it would ignore the first value.
 pub(super) fn conflicting_targets() -> Option<String> {
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let words: Vec<String> = words.take_while(|word| word != "--").collect();
     TARGET_FLAGS.iter().find_map(|names| {
         let mut values = words.iter().enumerate().filter_map(|(at, word)| {
+            // The forms are `FLAG VALUE`, `--flag=VALUE`, and `-bVALUE` or `-b=VALUE`.
             match names.iter().find_map(|name| word.strip_prefix(name))? {
                 "" => words.get(at + 1).map(String::as_str),
                 rest if word.starts_with("--") => rest.strip_prefix('='),
@@ -279,6 +282,7 @@ impl Sources {
         if self.enable_faults {
             settings.set("enable.faults", "true", Origin::Flag("--enable-faults"));
         }
+        // Resolves config provider placeholders and derived keys.
         settings.complete(&environment);
         let is_mangled = |setting: &Setting| {
             matches!(setting.origin, Origin::Environment(_)) && setting.value.contains('\u{fffd}')

@@ -1,4 +1,5 @@
-//! Generates `docs/command-line.md` from the argument definitions.
+//! Generates `docs/command-line.md` from the argument definitions. A test fails if the page is
+//! stale, so it always agrees with `--help`.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -26,7 +26,7 @@ fn main() -> ExitCode {
     if let Some(why) = arguments::unknown_command().or_else(arguments::conflicting_targets) {
         return output::finish(Err(Failure::Usage(why)));
     }
-    // Wrong arguments end the process here, with code 2.
+    // Invalid arguments end the process here, with code 2.
     match Arguments::parse().command() {
         Command::Serve(serve) => serve::run(&serve),
         Command::CheckConfig(check) => output::finish(check.run()),
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs a command that sends requests to a broker.
+/// Runs an async command on a single-threaded runtime, and prints its outcome.
 fn run_async(command: impl Future<Output = Result<String, Failure>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

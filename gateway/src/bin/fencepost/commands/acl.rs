@@ -1,4 +1,4 @@
-//! `fencepost acl`, with the options of `kafka-acls`.
+//! `fencepost acl`: lists, adds and deletes ACLs, with the options of `kafka-acls`.
 
 use std::fmt::Debug;
 
@@ -50,6 +50,7 @@ enum Verb {
     },
 }
 
+// The discriminants are Kafka's wire codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum PatternType {
     Any = 1,
@@ -227,6 +228,8 @@ impl Resources {
 }
 
 impl Grants {
+    /// The operations for a resource type: those of `--operation`, or those that `--producer` and
+    /// `--consumer` imply.
     fn operations(&self, resource: i8) -> Vec<Operation> {
         use Operation::{All, Create, Describe, Read, Write};
         match (Resource::from_code(resource), self.producer, self.consumer) {
@@ -245,6 +248,7 @@ impl Grants {
         !self.allow_principal.is_empty() || !self.deny_principal.is_empty()
     }
 
+    /// One ACL for each combination of resource, principal, host and operation.
     fn acls(&self) -> Result<Vec<AclCreation>, Failure> {
         if !self.has_principal() {
             let why = "name a principal with --allow-principal or --deny-principal";

@@ -1,4 +1,5 @@
-//! `fencepost check-config` and `fencepost config`: broker settings and their origins.
+//! `fencepost check-config` and `fencepost config`: show and validate broker settings and their
+//! origins, without starting a broker.
 
 use std::fmt::Write as _;
 
@@ -142,6 +143,7 @@ pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure
                 .config(&settings)
                 .into_iter()
                 .flat_map(|it| it.warnings);
+            // The list starts with the warnings of `settings`. Print only the additional ones.
             warnings
                 .skip(settings.warnings().len())
                 .for_each(|it| print_diagnostic(&it));

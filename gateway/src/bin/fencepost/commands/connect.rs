@@ -62,6 +62,7 @@ pub(crate) struct AdminArgs {
 }
 
 impl AdminArgs {
+    /// Creates the admin API client, with the token if a file (of at most 1 MiB) is given.
     pub(crate) fn open(&self) -> Result<Admin, Failure> {
         let read = |path: &str| match read_text(Path::new(path), 1) {
             Ok(token) => Ok(token.trim().to_owned()),

@@ -367,6 +367,7 @@ async fn check_connectivity(
 
 async fn metadata(client: &mut Client) -> Result<MetadataResponse, Failure> {
     let build = |version: i16| {
+        // Before version 4 the field does not exist, and only its default, `true`, can be encoded.
         let request = MetadataRequest::default().with_topics(None);
         request.with_allow_auto_topic_creation(version < 4)
     };

@@ -1,4 +1,5 @@
-//! `fencepost fault`: injects faults through the admin API.
+//! `fencepost fault`: makes a broker fail or delay selected requests, to test how clients cope. It
+//! uses the admin API, and `drill` calls the same functions.
 
 use clap::{Args, Subcommand};
 use gateway::client::admin::Admin;

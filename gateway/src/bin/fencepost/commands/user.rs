@@ -128,6 +128,7 @@ impl UserArgs {
     }
 }
 
+/// Reads the password from a file of at most 1 MiB.
 fn password(path: &std::path::Path) -> Result<String, Failure> {
     let invalid =
         |why: &dyn ToString| Failure::Usage(format!("{}: {}", path.display(), why.to_string()));
@@ -158,7 +159,7 @@ async fn list(client: &mut Client, user: Option<&str>) -> Result<Vec<Credential>
     Ok(rows)
 }
 
-/// Kafka takes only one credential of a user in a request.
+/// Sends one change. Kafka accepts only one credential per user in a request.
 async fn alter(
     client: &mut Client,
     request: AlterUserScramCredentialsRequest,

@@ -1,4 +1,4 @@
-//! Converts record bytes to and from text.
+//! Converts record bytes to text for JSON output, and decodes escapes in command-line arguments.
 
 use std::fmt::Write as _;
 

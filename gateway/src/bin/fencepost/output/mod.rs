@@ -43,7 +43,7 @@ pub(crate) enum Failure {
     /// Findings in a store, on several lines.
     #[error("{0}")]
     Report(String),
-    /// The arguments contradict each other.
+    /// An argument or the configuration is invalid.
     #[error("{0}")]
     Usage(String),
     /// The connection failed or was lost.
@@ -114,7 +114,7 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// Converts a Kafka error code to a failure. `what` describes the request.
+/// Converts a Kafka error code to a failure. `context` describes the request.
 pub(crate) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Failure> {
     Ok(error::check(code, what)?)
 }
@@ -321,7 +321,7 @@ pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
 /// Separates several error messages in one string.
 pub(crate) const MESSAGE_SEPARATOR: &str = "\nfencepost: ";
 
-/// Prints an error on standard error.
+/// Prints an error, warning or progress message on standard error.
 pub(crate) fn print_diagnostic(what: &dyn std::fmt::Display) {
     let lines: Vec<String> = what
         .to_string()

@@ -1,4 +1,4 @@
-//! The startup banner.
+//! The startup banner, which shows the operator the store, its durability and the addresses to use.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};

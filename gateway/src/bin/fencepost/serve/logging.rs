@@ -1,4 +1,5 @@
-//! Log lines on standard error, pretty, JSON or logfmt; panics become log lines too.
+//! Sets up the broker's log on standard error, as pretty text, JSON or logfmt. Panics are logged
+//! too.
 
 use std::io::{self, IsTerminal};
 
@@ -36,6 +37,7 @@ pub(crate) fn filter(config: &Config, settings: &Settings) -> Result<EnvFilter, 
         let levels = "off, error, warn, info, debug or trace, or target=level";
         return Err(invalid(format!("{levels}; {word:?} is not a log level")));
     }
+    // A filter may name a module by a path from an earlier release.
     EnvFilter::try_new(with_current_paths(&config.log_filter))
         .map_err(|error| invalid(format!("a valid log filter ({error})")))
 }
@@ -58,7 +60,7 @@ pub(crate) fn start(config: &Config, settings: &Settings) -> Result<(), ConfigEr
         builder.json().flatten_event(true).init();
     } else {
         let colours = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-        // Fields hold names from clients.
+        // Fields hold names that clients choose, so escape their control characters.
         let fields = debug_fn(|line, field, value| {
             let value = printable(&format!("{value:?}"));
             match field.name() {
@@ -72,6 +74,7 @@ pub(crate) fn start(config: &Config, settings: &Settings) -> Result<(), ConfigEr
             .init();
     }
     std::panic::set_hook(Box::new(|panic| {
+        // The code that catches such a panic reports it as an error.
         if is_catching_panics() {
             return;
         }

@@ -1,4 +1,5 @@
-//! `--generate-admin-token`.
+//! `--generate-admin-token`: creates a random token for the admin API at startup, so that the
+//! operator does not have to provide one.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};

@@ -1,4 +1,5 @@
-//! The fetch loop: reads each partition up to its stop offset and prints the records.
+//! The fetch loop of `fencepost consume`: reads each partition up to its stop offset and prints the
+//! records.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -18,7 +19,7 @@ use super::format::{Printer, RecordSource};
 use super::ranges::{Range, out_of_range_message};
 use crate::output::{Failure, check, print_diagnostic};
 
-/// Total fetch wait per pass, divided among the requests.
+/// Maximum wait for one Fetch of every partition, divided among the requests.
 const WAIT: Duration = Duration::from_millis(500);
 /// Maximum bytes per Fetch response, unless a single batch is larger.
 const FETCH_MAX_BYTES: i32 = 8 << 20;
@@ -49,6 +50,7 @@ pub(super) struct Reader {
     topic: String,
     partitions: BTreeMap<i32, FetchState>,
     isolation: Isolation,
+    /// Whether markers and aborted records are printed too (`--txn`).
     shows_all: bool,
     /// Records that may still be printed.
     remaining: Option<u64>,

@@ -1,4 +1,4 @@
-//! How a record is printed: kcat's format strings, and its JSON envelope.
+//! How `fencepost consume` prints a record: kcat's format strings, and its JSON envelope.
 
 use std::io::{self, Write};
 use std::str::FromStr;
@@ -14,6 +14,7 @@ pub(super) const TOKENS: &str = "%s value, %S value length, %R value length as 4
     %E producer epoch, %q sequence, %x transaction status (none, committed, aborted, pending), \
     %% a percent sign";
 
+/// An element of a format string: literal text, or a record field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Part {
     Text(Vec<u8>),
@@ -103,7 +104,7 @@ impl FromStr for Parts {
 }
 
 impl Parts {
-    /// Prints the value, then `end`. If `key` is set, the key and that delimiter come first.
+    /// Prints the value, then `end`. With `key_delimiter`, the key and that delimiter come first.
     pub(super) fn plain(key: Option<&[u8]>, end: &[u8]) -> Self {
         let mut parts = Vec::new();
         if let Some(delimiter) = key {
@@ -232,6 +233,7 @@ fn marker(commits: bool) -> &'static str {
     if commits { "COMMIT" } else { "ABORT" }
 }
 
+/// The length, or -1 for null.
 fn length(bytes: Option<&[u8]>) -> i32 {
     bytes.map_or(-1, |bytes| i32::try_from(bytes.len()).unwrap_or(i32::MAX))
 }

@@ -154,6 +154,7 @@ impl Consume {
             for partition in &self.partitions {
                 let tp = (self.topic.clone(), *partition);
                 if !cluster.partitions.contains_key(&tp) {
+                    // Fails with an error that lists the valid partitions.
                     cluster.leader(&tp)?;
                 }
             }

@@ -1,4 +1,4 @@
-//! Resolves the start and stop offsets of each partition.
+//! Parses `fencepost consume --offset`, and resolves it to each partition's start and stop offsets.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -61,7 +61,7 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// Builds a span from the `--offset` values. With `stops`, it ends at the end offset by
+    /// Builds a span from the `--offset` values. With `stop_at_end`, it ends at the end offset by
     /// default.
     ///
     /// # Errors
@@ -161,6 +161,7 @@ async fn try_ranges(
     Ok(Ok(ranges))
 }
 
+/// Applies `span` to a partition with these log start and end offsets.
 fn range(
     tp: &PartitionId,
     span: Span,

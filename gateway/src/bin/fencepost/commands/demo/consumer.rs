@@ -1,4 +1,5 @@
-//! The only member of a consumer group, reading one topic with `read_committed`.
+//! A minimal consumer for `fencepost demo`, which reads one topic with `read_committed`. It is the
+//! only member of its group, so it assigns all partitions to itself and never rebalances.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -24,8 +25,9 @@ use kafka_protocol::protocol::Encodable;
 
 use crate::output::{Failure, check};
 
-/// The last versions that need no second JoinGroup for a member id, and that name topics.
+/// The last JoinGroup version that needs no second request to get a member ID.
 const JOIN_VERSION: i16 = 3;
+/// The last OffsetCommit version that identifies topics by name.
 const COMMIT_VERSION: i16 = 9;
 
 pub(super) struct Consumer {

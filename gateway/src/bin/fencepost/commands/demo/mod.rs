@@ -1,4 +1,5 @@
-//! `fencepost demo`: a broker in memory, with a small shop running against it.
+//! `fencepost demo`: an in-memory broker with the traffic of a simulated online shop. One
+//! transaction stays open, so that a new user can find and abort it in the web console.
 
 mod consumer;
 mod shop;

@@ -22,6 +22,7 @@ use crate::commands::produce::sender::Sender;
 use crate::commands::produce::session::Session;
 use crate::output::{Failure, check};
 
+/// The timeout of the open transaction, long enough for the user to find it.
 const STUCK_TIMEOUT_MS: i32 = 3_600_000;
 const TIMEOUT_MS: i32 = 60_000;
 const POLL_PAUSE: Duration = Duration::from_millis(500);
@@ -136,6 +137,7 @@ impl Producer {
 }
 
 pub(super) struct Shop {
+    /// Used only to sleep.
     clock: Client,
     producers: Vec<Producer>,
     shipping: Consumer,
@@ -161,6 +163,7 @@ impl Shop {
         }
         let names = ("payment-worker-2", "payments");
         let mut crashed = Producer::start(Client::new(&connect), names, STUCK_TIMEOUT_MS).await?;
+        // This worker commits its first transaction, and leaves the second one open.
         for offset in [10, 20] {
             crashed.write(&[0, 1], 1).await?;
             crashed.send_offset(0, offset).await?;
@@ -181,6 +184,7 @@ impl Shop {
     /// Runs until a client fails.
     pub(super) async fn run(mut self) -> Result<(), Failure> {
         let consume = async {
+            // Report once when the ledger's position in its first partition advances.
             let first = |it: &Consumer| it.positions.values().next().copied();
             let mut stuck_at = Some(first(&self.ledger));
             loop {

@@ -1,4 +1,5 @@
-//! CSV as spreadsheets save it. Unlike the `csv` crate, it rejects malformed quotes.
+//! Reads and writes the CSV of `group reset-offsets`, also as spreadsheets save it. Unlike the
+//! `csv` crate, it rejects malformed quotes.
 
 /// Separators in the order in which they are tried.
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
@@ -11,7 +12,7 @@ const FORMULA: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
 pub(super) struct Row {
     /// The line that it starts on.
     pub(super) line: usize,
-    /// Without blanks outside quotes, and without empty fields at the end.
+    /// Without whitespace outside quotes, and without empty fields at the end.
     pub(super) fields: Vec<String>,
 }
 
@@ -48,7 +49,7 @@ impl Reader<'_> {
             let consumed = &start[..start.len() - self.rest.len()];
             self.line += consumed.matches(LINE_ENDS).count() - consumed.matches("\r\n").count();
             while fields.pop_if(|field| field.is_empty()).is_some() {}
-            // Excel's hint at the separator.
+            // Excel declares the separator in a first line such as `sep=;`.
             let is_hint = line == 1 && consumed.starts_with("sep=") && fields.len() == 1;
             if !fields.is_empty() && !is_hint {
                 return Ok(Some(Row { line, fields }));
@@ -57,6 +58,7 @@ impl Reader<'_> {
         Ok(None)
     }
 
+    /// Reads the fields of one row, and its line ending. `None` if its quotes are malformed.
     fn fields(&mut self) -> Option<Vec<String>> {
         let mut fields = vec![self.field()?];
         while let Some(rest) = self.rest.strip_prefix(self.separator) {
@@ -99,7 +101,7 @@ fn is_formula(text: &str) -> bool {
     text.trim_start_matches('\'').starts_with(FORMULA)
 }
 
-/// Any text as a field. An apostrophe keeps a spreadsheet from evaluating it.
+/// Quotes text as a field. A leading apostrophe keeps a spreadsheet from evaluating a formula.
 pub(super) fn text_field(text: &str) -> String {
     let prefix = if is_formula(text) { "'" } else { "" };
     if text.contains(|c: char| c.is_whitespace() || matches!(c, ',' | ';' | '"')) {

@@ -1,4 +1,5 @@
-//! `fencepost group delete` and `delete-offsets`.
+//! `fencepost group delete` and `delete-offsets`: send DeleteGroups and OffsetDelete, and report
+//! the result for each group or partition.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! `fencepost group describe`.
+//! `fencepost group describe`: shows the offsets and lag, members or state of groups, in the
+//! columns of `kafka-consumer-groups --describe`.
 
 use std::collections::BTreeMap;
 
@@ -156,7 +157,7 @@ impl Row for OffsetRow {
     }
 }
 
-/// A [`OffsetRow`] row that also shows the leader epoch.
+/// An [`OffsetRow`] that also shows the leader epoch.
 #[derive(Debug, Default, Serialize)]
 #[serde(transparent)]
 struct Verbose(OffsetRow);
@@ -184,6 +185,7 @@ impl Row for Verbose {
     }
 }
 
+/// One row for each partition that has a committed offset or is assigned to a member.
 async fn lags(
     client: &mut Client,
     group: &str,
@@ -233,6 +235,7 @@ fn assigned(member: &DescribedGroupMember) -> Vec<PartitionId> {
     let Some((version, _)) = bytes.split_first_chunk::<2>() else {
         return Vec::new();
     };
+    // Newer versions only append fields, so they decode as the last known one.
     let version = i16::from_be_bytes(*version).clamp(0, 3);
     bytes = bytes.slice(2..);
     let Ok(assignment) = ConsumerProtocolAssignment::decode(&mut bytes, version) else {

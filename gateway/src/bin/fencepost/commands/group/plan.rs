@@ -8,7 +8,7 @@ use gateway::client::topics::PartitionId;
 
 use super::csv::{self, Row};
 
-/// New offsets, by the group that their row names.
+/// New offsets by group. The key is `None` for rows without a group column.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Plan {
     groups: BTreeMap<Option<String>, BTreeMap<PartitionId, i64>>,
@@ -40,6 +40,7 @@ impl Columns {
         })
     }
 
+    /// The columns of a file without a header: three fields, or four with the group first.
     fn from_field_count(row: &Row) -> Option<Self> {
         let topic = row.fields.len().checked_sub(3).filter(|at| *at <= 1)?;
         Some(Self {
@@ -50,6 +51,7 @@ impl Columns {
         })
     }
 
+    /// The group, partition and offset of a row; `None` if it is invalid.
     fn read(self, row: &Row) -> Option<(Option<String>, PartitionId, i64)> {
         let field = |at: usize| row.fields.get(at).filter(|field| !field.is_empty());
         let group = match self.group {

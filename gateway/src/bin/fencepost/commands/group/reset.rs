@@ -1,4 +1,4 @@
-//! `fencepost group reset-offsets`: Kafka's strategies, decided by pure functions.
+//! `fencepost group reset-offsets`: computes offsets as Kafka's tool does, and may commit them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -46,7 +46,7 @@ pub(super) struct Reset {
     strategy: Strategy,
 }
 
-/// Where to.
+/// The reset strategy; exactly one is required.
 #[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = false)]
 struct Strategy {
@@ -272,7 +272,7 @@ impl Reset {
         Ok(outcome(group, new_offsets, &committed, rejected.as_ref()))
     }
 
-    /// Collects the [`PartitionOffsets`] offsets of each selected partition.
+    /// Collects the [`PartitionOffsets`] of each selected partition.
     async fn load_offsets(
         &self,
         client: &mut Client,

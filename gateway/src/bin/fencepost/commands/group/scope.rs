@@ -7,7 +7,7 @@ use gateway::client::topics::PartitionId;
 
 use crate::output::Failure;
 
-/// The partition number that stands for all partitions of a topic.
+/// The partition number that means all partitions of a topic.
 const ALL: i32 = -1;
 
 /// Topics, or some of their partitions.
@@ -60,7 +60,7 @@ pub(super) fn topics(topic_partitions: &[PartitionId]) -> Vec<String> {
     topics
 }
 
-/// Expands `wanted` into individual partitions, using `present` for whole topics.
+/// Expands `selected` into individual partitions, using `existing` for whole topics.
 pub(super) fn expand<T>(
     wanted: &[PartitionId],
     present: &BTreeMap<PartitionId, T>,

@@ -1,5 +1,5 @@
-//! `fencepost assess`: what would work, differ or block if a cluster moved to Fencepost. It only
-//! reads.
+//! `fencepost assess`: reports what would work, differ or block if a cluster moved to Fencepost
+//! with `fencepost mirror`. It only reads.
 
 use std::collections::BTreeMap;
 
@@ -276,6 +276,7 @@ fn broker_configs(source: &ConfigMap) -> Vec<(Level, String)> {
 
 fn topic_configs(source: &ConfigMap) -> Vec<(Level, String)> {
     let portable = portable(source);
+    // `Use::Fixed` marks a config that Fencepost accepts but ignores.
     let without_effect = portable.kept.iter().filter(|(key, value)| {
         keys::find(key).is_some_and(|it| matches!(it.usage, Use::Fixed(_)) && it.default != *value)
     });
@@ -364,8 +365,7 @@ async fn sizes(source: &mut Remote, topics: &[String]) -> Result<BTreeMap<String
     topics.iter().map(sum).collect()
 }
 
-/// Open transactions, and the format and size of each partition's first batch. `largest` is the
-/// topic's `max.message.bytes`.
+/// Checks for open transactions, and checks the format and size of each partition's first batch.
 async fn records(
     source: &mut Remote,
     topic: &String,

@@ -22,7 +22,7 @@ const WORKERS: usize = 4;
 /// The default of `--timeout`, long enough for a failover.
 const TIMEOUT_MS: u64 = 30_000;
 
-/// Here exit code 4 means inconclusive, so a timeout counts as unreachable.
+/// Migration commands use exit code 4 for inconclusive results, so a timeout counts as unreachable.
 fn timeout_as_unreachable(failure: Failure) -> Failure {
     match failure {
         Failure::TimedOut(why) => Failure::Unreachable(why),

@@ -1,4 +1,5 @@
-//! Pure translation of a source cluster's topic configs into those of Fencepost.
+//! Decides which topic configs of a source cluster can be copied to Fencepost, and translates their
+//! values. `assess`, `mirror` and `verify` share it, so that they agree.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +10,7 @@ use gateway::topic_config::{self, keys};
 
 pub(super) type Configs = BTreeMap<String, String>;
 
+/// `i64::MAX`.
 const UNLIMITED: &str = "9223372036854775807";
 /// Every source must report these.
 const REQUIRED: [&str; 2] = ["cleanup.policy", "retention.ms"];
@@ -28,7 +30,7 @@ const TIMESTAMP_LIMITS: [&str; 2] = [
 /// yet.
 const LEGACY_TIMESTAMP_LIMIT: &str = "message.timestamp.difference.max.ms";
 
-/// The configs that a mirror gets.
+/// The configs that the copy of a topic gets.
 #[derive(Debug, Default)]
 pub(super) struct Portable {
     pub(super) kept: Configs,
@@ -51,14 +53,15 @@ pub(super) fn value<'a>(source: &'a ConfigMap, key: &str) -> Option<&'a str> {
     }
 }
 
-/// Values that have an effect are copied even where the source has its default, because the
-/// target's default might delete data.
+/// Selects the configs to copy. Values that have an effect are copied even where the source has its
+/// default, because the target's default might delete data.
 pub(super) fn portable(source: &ConfigMap) -> Portable {
     let mut found = Portable::default();
     let is_wanted = |key: &&str| {
         let has_effect = keys::find(key).is_some_and(|it| matches!(it.usage, keys::Use::Rules(_)));
         let is_set = source[*key].source == Source::Topic;
         let is_derived = *key == LEGACY_TIMESTAMP_LIMIT || TIMESTAMP_LIMITS.contains(key);
+        // `CONFIGS` hold a topic's own mirroring state.
         (has_effect || is_set) && !is_derived && !CONFIGS.contains(key)
     };
     let listed = source.keys().map(String::as_str).filter(is_wanted);
@@ -66,6 +69,7 @@ pub(super) fn portable(source: &ConfigMap) -> Portable {
         let Some(value) = value(source, key) else {
             continue;
         };
+        // Validate each config separately, as the target would.
         let alone = Configs::from([(key.to_owned(), value.to_owned())]);
         let mut applied = topic_config::applied(&TopicRules::default(), &alone);
         match applied.refused.pop() {

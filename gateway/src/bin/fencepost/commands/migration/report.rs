@@ -90,7 +90,7 @@ impl Report {
         });
     }
 
-    /// Whether a finding on `subject` is a failure or undecided.
+    /// Whether a finding on `subject` is a failure or inconclusive.
     pub(super) fn has_problem(&self, subject: &str) -> bool {
         let mut severe = self.findings[..=Level::Unknown as usize].iter().flatten();
         severe.any(|finding| finding.subject == subject)

@@ -1,4 +1,4 @@
-//! Selects topics and groups with `--topics` and `--groups`.
+//! Selects the topics and groups of a migration command, with `--topics` and `--groups`.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +22,7 @@ pub(super) struct Selection {
     groups: Option<Patterns>,
 }
 
+/// The text of each pattern, and a regular expression that matches it against a whole name.
 #[derive(Debug, Clone)]
 struct Patterns(Vec<(String, Regex)>);
 
@@ -34,6 +35,7 @@ impl Patterns {
             c == ',' && !in_braces
         });
         let compile = |part: &str| {
+            // Compile it unanchored too, because the added parentheses would make `a)(b` valid.
             let regex = Regex::new(part)
                 .ok()
                 .and(Regex::new(&format!(r"\A(?:{part})\z")).ok());
@@ -114,6 +116,7 @@ impl Selection {
 
     /// The selected groups that have offsets on `topics`, which are sorted, or whose offsets cannot
     /// be read. Only listed groups are looked up: FindCoordinator might create a topic on Kafka.
+    /// `require_stable` is the flag of OffsetFetch.
     pub(super) async fn groups(
         &self,
         remote: &mut Remote,

@@ -1,4 +1,5 @@
-//! Streams records from standard input or a file on a separate thread.
+//! Streams the records of `fencepost produce` from standard input or a file. Reads block, so they
+//! run on a separate thread, and a bounded queue applies backpressure.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -45,12 +46,12 @@ impl Input {
         Self { chunks, shared }
     }
 
-    /// The next part; `None` at the end.
+    /// The next chunk; `None` at the end.
     pub(super) async fn next(&mut self) -> Option<Chunk> {
         self.chunks.recv().await
     }
 
-    /// The next part, if one has been read already.
+    /// The next chunk, if one has been read already.
     pub(super) fn try_next(&mut self) -> Option<Chunk> {
         self.chunks.try_recv().ok()
     }
@@ -60,11 +61,11 @@ impl Input {
         self.shared.stop.store(true, Ordering::SeqCst);
     }
 
-    /// The next remaining part after [`Input::stop`].
+    /// The next remaining chunk after [`Input::stop`].
     pub(super) async fn next_remaining(&mut self) -> Option<Chunk> {
         match self.try_next() {
             Some(chunk) => Some(chunk),
-            // The reader is about to queue its last part.
+            // The reader is about to queue its last chunk.
             None if self.shared.has_unqueued.load(Ordering::SeqCst) => self.next().await,
             None => None,
         }

@@ -233,7 +233,7 @@ struct Run<'a> {
     partitions: Partitions,
     /// Selects the partition for records without a key, until the next send.
     sticky: usize,
-    /// Number of the last record.
+    /// Records read so far. Error messages identify a record by this count.
     number: u64,
 }
 

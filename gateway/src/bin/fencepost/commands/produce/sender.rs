@@ -40,9 +40,9 @@ pub(super) struct Acked {
 #[derive(Debug)]
 pub(crate) struct SendError {
     pub(crate) why: Failure,
-    /// Number of the first record that was not acknowledged.
+    /// The position in the input of the first record that was not acknowledged.
     pub(super) record: u64,
-    /// Whether it is certain that it was not written.
+    /// Whether that record is known not to have been written.
     pub(super) is_certain: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The producer's session: idempotent only, or transactional with all records in one transaction.
+//! The producer ID and transaction of the command-line producer: InitProducerId, AddPartitionsToTxn
+//! and EndTxn. Without a transactional ID, the producer is only idempotent.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! `fencepost store check`.
+//! `fencepost store check`: finds corruption without starting a broker. It checks the coordinator's
+//! files, each shard (the stored logs of a set of partitions), and each partition's state files.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -124,7 +125,8 @@ impl Check {
     }
 }
 
-/// The shards that a broker would leave offline.
+/// The shards that a broker would leave offline: those that fail to open, and those on a server
+/// that are older or newer than the data directory.
 fn unusable_shards(opened: &OpenedStore) -> impl Iterator<Item = Finding> {
     let advised = |(shard, why): &(ShardId, String)| {
         (

@@ -1,4 +1,5 @@
-//! `fencepost store dump`.
+//! `fencepost store dump`: prints the structure of a store as JSON lines, for debugging. A store
+//! consists of shards, whose files each hold batches of many partitions' logs.
 
 use clap::Args;
 use coordinator::volume::layout::StateFile;

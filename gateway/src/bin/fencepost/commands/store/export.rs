@@ -1,4 +1,5 @@
-//! `fencepost store export`.
+//! `fencepost store export`: prints a topic's records as JSON lines, straight from the store. It
+//! needs no broker, so it can salvage records from a corrupt store.
 
 use clap::Args;
 use store_adapter::batch::BatchHeader;

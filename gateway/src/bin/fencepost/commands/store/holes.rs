@@ -1,4 +1,5 @@
-//! Tracks the unreadable ranges (holes) of the requested logs.
+//! Lets `store dump` and `store export` skip the unreadable offset ranges (holes) of a log, and
+//! report them at the end.
 
 use store_adapter::offline::OfflineLog;
 use store_adapter::store::StoredBatch;
@@ -10,7 +11,7 @@ use crate::output::Failure;
 /// Maximum number of holes to list. Further holes are only counted.
 const LISTED_MAX: usize = 100;
 
-/// Parts that could not be read.
+/// The ranges that could not be read.
 #[derive(Debug, Default)]
 pub(super) struct Holes {
     listed: Vec<String>,
@@ -43,7 +44,7 @@ impl Holes {
         Vec::new()
     }
 
-    /// Records a hole. `part` holds its first and last offset.
+    /// Records a hole. `offsets` are its first and last offset.
     pub(super) fn record(
         &mut self,
         log: &OfflineLog,

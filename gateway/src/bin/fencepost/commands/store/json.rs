@@ -1,4 +1,4 @@
-//! Batches and records as JSON.
+//! Batches and records as JSON, for `store dump` and `store export`.
 
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
@@ -16,7 +16,7 @@ fn record(header: &BatchHeader, found: &Record<'_>) -> Value {
         .base_offset
         .saturating_add(i64::from(found.offset_delta));
     shown.insert("offset".to_owned(), offset.into());
-    // With LogAppendTime, the batch's timestamp applies to all its records.
+    // With LogAppendTime (attribute bit 3), the batch's timestamp applies to all its records.
     let time = if header.attributes & 0x08 != 0 {
         header.max_timestamp
     } else {
@@ -77,6 +77,7 @@ pub(super) fn batch(stored: &StoredBatch, with_records: bool) -> Value {
         shown["deleteHorizonMs"] = horizon.into();
     }
     if let Some(marker) = EndTxnMarker::read(&stored.bytes).filter(|_| header.is_control()) {
+        // `txnSeq` is Fencepost's extension: it numbers the transactions of a transactional ID.
         shown["marker"] = json!({
             "type": if marker.commit { "COMMIT" } else { "ABORT" },
             "coordinatorEpoch": marker.coordinator_epoch,

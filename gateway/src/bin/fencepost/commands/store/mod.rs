@@ -1,4 +1,7 @@
-//! `fencepost store`: reads the store of a stopped broker. Only `recover` changes anything.
+//! `fencepost store`: inspects a stopped broker's records. Only `recover` changes anything.
+//!
+//! The store is divided into shards, each with the logs of many partitions. They are either in the
+//! data directory (the volume) or on a PostgreSQL or S3 server.
 
 mod check;
 mod dump;
@@ -163,7 +166,8 @@ impl Store {
                 "{dir} keeps its records itself; omit --store"
             )));
         }
-        // A database cannot be copied while it is written.
+        // With `layout=kv`, a copy of the database is read. It cannot be copied while it is
+        // written.
         if found.iter().any(|(_, layout)| *layout == Layout::Kv) {
             let advice = "stop it first: --live is not supported with layout=kv";
             ensure_stopped(&volume, (env, &ProcHost), advice).await?;
@@ -267,7 +271,7 @@ impl OpenedStore {
     }
 }
 
-/// Fails if a broker appears to be running on the volume.
+/// Fails if the brokers' registration files show that one may be running on the volume.
 async fn ensure_stopped(
     volume: &Arc<dyn Volume>,
     (env, host): (&Env, &dyn Host),
@@ -292,7 +296,7 @@ async fn ensure_stopped(
         let runs = if here {
             host.is_running(found.pid, found.start_time)
         } else {
-            // A process on another host can only be checked through its heartbeat.
+            // A process on another host cannot be checked, so assume that it runs.
             true
         };
         if runs && !found.stopped {

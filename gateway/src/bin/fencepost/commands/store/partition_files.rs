@@ -1,5 +1,6 @@
-//! Checks each partition's manifest and snapshots against its log. A broker can replay the log
-//! without these files, but they show which offsets were durable.
+//! For `store check`: compares each partition's log with its manifest (the saved offsets and leader
+//! epoch) and snapshots in the data directory. A broker can replay the log without these files, but
+//! they show which offsets were durable, and so reveal lost records.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
-//! `fencepost store recover`.
+//! `fencepost store recover`: makes the data directory (the volume) agree with a PostgreSQL or S3
+//! store, after the directory was lost or either was restored. It scans every shard (the logs of a
+//! set of partitions) for topics, producers and open transactions.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -69,8 +71,9 @@ impl Recover {
             let changes = recover(env, (&volume, Arc::new(ProcHost)), &cluster, contents);
             changes.await.map_err(|error| failed(&error))
         };
+        // An overlay keeps all writes in memory, which gives a dry run.
         let overlay = || -> Arc<dyn Volume> { Arc::new(Overlay::new(Arc::clone(&existing))) };
-        // A running broker or a corrupt file stops it here, before the long scan or any change.
+        // Fail on a running broker or a corrupt file now, before the long scan or any change.
         run(overlay(), &StoreContents::default()).await?;
         let (shards, disagreements) = Shard::remote(env, &cluster, url, Some(&existing)).await?;
         let (mut contents, mut open) = (StoreContents::default(), Vec::new());
@@ -90,6 +93,8 @@ impl Recover {
                 .map_err(|error| failed(&error))?
                 .into_volume();
             let changes = run(volume.clone(), &contents).await?;
+            // Brokers leave a shard offline if the volume's count of its commits differs from the
+            // store's (INV-S7). Removing the counts accepts the store as it is.
             let forgotten = forget_commit_counts(&*volume).await;
             forgotten.map_err(|error| failed(&error))?;
             changes
@@ -132,7 +137,8 @@ impl Recover {
     }
 }
 
-/// Fences the shard's last owner, whose epoch is unknown. Returns an epoch that is higher.
+/// Fences the broker that last owned the shard, by opening it with a higher owner epoch, which is
+/// returned. The last epoch is unknown, so the guess doubles until the store accepts it.
 async fn claim(store: &dyn LogStore, shard: ShardId) -> Result<u32, StoreError> {
     let mut owner = OwnerEpoch::default();
     loop {

@@ -1,4 +1,5 @@
-//! A temporary directory for database copies, removed when the command ends.
+//! A temporary directory for `fencepost store`, removed when the command ends. A `layout=kv`
+//! database is read from a copy in it, so that the original is never modified.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -27,6 +28,7 @@ pub(super) struct Scratch(Mutex<State>);
 enum State {
     #[default]
     Unused,
+    /// The directory and its locked file.
     Created(PathBuf, #[allow(dead_code, reason = "it is held")] File),
     Removed,
 }

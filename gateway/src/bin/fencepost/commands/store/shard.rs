@@ -1,4 +1,5 @@
-//! A shard that was read, from the data directory or from a server.
+//! Gives the `store` subcommands one way to read a shard (the logs of a set of partitions), whether
+//! it is in the data directory (the volume) or on a PostgreSQL or S3 server.
 
 use std::sync::Arc;
 
@@ -22,12 +23,14 @@ pub(super) enum Shard {
     Local(Box<StoredShard>),
     Remote {
         store: Arc<RemoteStore>,
+        /// The kind of server, for output.
         label: &'static str,
         id: ShardId,
         logs: Vec<OfflineLog>,
     },
 }
 
+/// Summarizes a log on a server from its metadata and its stored ranges of batches.
 fn offline((head, parts): (Head, Vec<Piece>)) -> OfflineLog {
     let parts = parts.iter().filter(|part| part.last >= head.bounds.start);
     OfflineLog {
@@ -67,8 +70,8 @@ pub(super) async fn cluster_id(volume: &dyn Volume) -> Result<Option<String>, Fa
 }
 
 impl Shard {
-    /// The shards of the store at `url`, which must belong to `cluster`. Also returns those that
-    /// disagree with the volume of stopped brokers, if one is given, each with the reason.
+    /// The shards of the store at `url`, which must belong to `cluster`. Given the volume of
+    /// stopped brokers, also returns the shards that are older or newer than it, with the reason.
     pub(super) async fn remote(
         env: &Env,
         cluster: &str,
@@ -146,6 +149,7 @@ impl Shard {
         }
     }
 
+    /// The path, base offset, last offset, size and maximum timestamp of each segment of a log.
     pub(super) fn segments(&self, id: LogId) -> Vec<(String, i64, i64, u64, i64)> {
         self.local()
             .map(|shard| shard.segments(id))
@@ -167,6 +171,8 @@ impl Shard {
     pub(super) async fn resume_offset(&self, id: LogId, offset: i64) -> Option<i64> {
         match self {
             Self::Local(shard) => shard.next_intact_offset(id, offset).await,
+            // Skip the stored range that holds `offset`. `pieces` lists such ranges; if that fails,
+            // `parts` lists coarser ones without I/O.
             Self::Remote { store, .. } => match store.pieces(id, offset, 1).await {
                 Ok(pieces) => Some(pieces.first()?.last + 1),
                 Err(_) => Some(store.parts(id, offset)?.first()?.last + 1),
@@ -174,7 +180,7 @@ impl Shard {
         }
     }
 
-    /// Of a server's logs, it reads both ends or, if `deep`, every batch.
+    /// Finds corruption. On a server, reads both ends of each log or, if `deep`, every batch.
     pub(super) async fn check(&self, deep: bool) -> Vec<Finding> {
         if let Some(shard) = self.local() {
             return shard.check(deep).await;

@@ -1,4 +1,5 @@
-//! Determines the outcome (fate) of each batch's transaction from the markers that follow it.
+//! Determines the outcome of each batch's transaction from the markers that follow it, so that
+//! `store export` can label or skip aborted records without a broker.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -75,6 +76,7 @@ impl<'a> TxnOutcomes<'a> {
                 (Some((_, false)), _) => return Some(TxnOutcome::Aborted),
                 (None, Some(_)) => return Some(TxnOutcome::Unknown),
                 (None, None) if self.next < self.log.bounds.end => self.scan_ahead().await,
+                // A corrupt log may have lost its end, and the marker with it.
                 (None, None) if self.log.damaged.is_some() => return Some(TxnOutcome::Unknown),
                 (None, None) => return Some(TxnOutcome::Open),
             }

@@ -1,4 +1,5 @@
-//! `fencepost topic alter`: validates all changes before applying any.
+//! `fencepost topic alter`: changes configs and adds partitions. It validates all changes before
+//! applying any.
 
 use clap::Args;
 use gateway::client::Client;
@@ -141,7 +142,7 @@ impl Alter {
         rows.collect()
     }
 
-    /// Changes configs, then the partition count. With `dry`, only validates the changes.
+    /// Changes configs, then the partition count. With `dry_run`, only validates the changes.
     async fn change(&self, client: &mut Client, topic: &str, dry: bool) -> Result<(), Failure> {
         let ops = self.ops();
         if !ops.is_empty() {

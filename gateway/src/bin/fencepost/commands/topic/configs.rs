@@ -1,4 +1,4 @@
-//! `fencepost topic configs`.
+//! `fencepost topic configs`: shows the configs of topics, and the source of each value.
 
 use clap::Args;
 use gateway::client::Client;

@@ -1,4 +1,4 @@
-//! `fencepost topic create`.
+//! `fencepost topic create`: sends one CreateTopics request, and reports the result for each topic.
 
 use clap::Args;
 use gateway::client::Client;
@@ -10,7 +10,6 @@ use serde::Serialize;
 use super::{Outcome, pair};
 use crate::output::{Failure, Row, check_with_message, or_dash};
 
-/// TOPIC_ALREADY_EXISTS.
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
 /// Arguments of `fencepost topic create`.
@@ -75,6 +74,7 @@ impl Create {
         });
         let configs: Vec<_> = configs.collect();
         let topics = self.topics.iter().map(|topic| {
+            // -1 selects the broker's default.
             CreatableTopic::default()
                 .with_name(TopicName(str_bytes(topic)))
                 .with_num_partitions(self.partitions.unwrap_or(-1))

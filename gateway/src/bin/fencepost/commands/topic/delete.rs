@@ -1,4 +1,4 @@
-//! `fencepost topic delete`.
+//! `fencepost topic delete`: sends one DeleteTopics request, and reports the result for each topic.
 
 use clap::Args;
 use gateway::client::Client;
@@ -10,7 +10,6 @@ use serde::Serialize;
 use super::Outcome;
 use crate::output::{Failure, Row, check_with_message};
 
-/// UNKNOWN_TOPIC_OR_PARTITION.
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 
 /// Arguments of `fencepost topic delete`.
@@ -45,6 +44,7 @@ impl Delete {
         let names = || self.topics.iter().map(|topic| TopicName(str_bytes(topic)));
         let request = DeleteTopicsRequest::default().with_timeout_ms(client.timeout_ms());
         let build = |version| {
+            // Version 6 replaced the list of names with entries that hold a name or a topic ID.
             if version >= 6 {
                 let topics = names().map(|n| DeleteTopicState::default().with_name(Some(n)));
                 request.with_topics(topics.collect())

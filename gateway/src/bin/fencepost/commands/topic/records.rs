@@ -1,4 +1,4 @@
-//! `fencepost topic delete-records`.
+//! `fencepost topic delete-records`: advances log start offsets, like `kafka-delete-records`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -100,6 +100,7 @@ impl DeleteRecords {
     pub(super) async fn run(self, client: &mut Client) -> Result<Outcome<Trimmed>, Failure> {
         let (cluster, wanted) = self.wanted(client).await?;
         let leaders = cluster.leaders();
+        // Fail before any deletion if a partition is unknown or has no leader.
         for topic_partition in wanted.keys() {
             cluster.leader(topic_partition)?;
         }
@@ -179,6 +180,7 @@ impl DeleteRecords {
     }
 }
 
+/// Sends DeleteRecords for one partition, and returns its new low watermark.
 async fn delete(
     client: &mut Client,
     leader: &str,

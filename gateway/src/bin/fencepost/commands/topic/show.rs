@@ -1,4 +1,4 @@
-//! The read-only subcommands `list`, `describe` and `partitions`.
+//! The read-only subcommands of `fencepost topic`: `list`, `describe` and `partitions`.
 
 use std::collections::BTreeMap;
 
@@ -206,6 +206,7 @@ impl Partitions {
         let cluster = Cluster::load_checked(client, topic_filter(&self.topics)).await?;
         let leaders = cluster.leaders();
         let topic_partitions: Vec<&PartitionId> = leaders.keys().collect();
+        // The log start offsets, last stable offsets and high watermarks, in this order.
         let mut offsets = Vec::new();
         for (time, isolation) in [
             (EARLIEST, Isolation::ReadUncommitted),

@@ -1,4 +1,5 @@
-//! `fencepost txn explain`: the transactions that block consumers.
+//! `fencepost txn explain`: queries the admin API for transactions that block `read_committed`
+//! consumers, and prints them with the suggested remedies.
 
 use clap::Args;
 use gateway::client::admin::{Admin, url_encode};
@@ -97,6 +98,7 @@ async fn incomplete_reason(admin: &Admin, found: &Value) -> Result<Option<String
     if let Some(broker) = found["missingBrokers"].get(0) {
         return Ok(Some(format!("broker {broker} did not respond")));
     }
+    // A slot is a share of the coordinator state, like a partition of `__transaction_state`.
     if !found["missingSlots"][0].is_null() || found["truncated"] != false {
         return Ok(Some("see /api/v1/stuck".to_owned()));
     }
@@ -113,7 +115,7 @@ async fn incomplete_reason(admin: &Admin, found: &Value) -> Result<Option<String
 }
 
 impl Explain {
-    /// The filters as a query, and what to say if there is no finding.
+    /// The filters as a query string, and the message to print if there is no finding.
     async fn scope(&self, admin: &Admin) -> Result<(String, String), Failure> {
         if let Some(id) = self.transactional_id.as_deref().map(url_encode) {
             let txn = admin.get(&format!("transactions/{id}")).await?;
@@ -124,7 +126,7 @@ impl Explain {
         let Some(topic) = self.topic.as_deref().map(url_encode) else {
             return Ok((String::new(), "No stuck consumers.".to_owned()));
         };
-        // A mistyped name must not pass for a healthy one.
+        // Look the topic up, so that a mistyped name fails instead of appearing healthy.
         let Some(partition) = self.partition else {
             admin.get(&format!("topics/{topic}?page_size=1")).await?;
             return Ok((format!("&topic={topic}"), "No stuck consumers.".to_owned()));

@@ -1,4 +1,5 @@
-//! `find-hanging`: transactions that are open on a partition and that no coordinator will end.
+//! `fencepost txn find-hanging`: finds transactions that are open on a partition and that no
+//! coordinator will end. They block `read_committed` consumers until they are aborted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,6 @@ use super::ids;
 use super::partitions::{self, ActiveProducer};
 use crate::output::{Failure, Format, Row, check, render};
 
-/// Milliseconds of a minute.
 const MINUTE_MS: i64 = 60_000;
 
 /// Arguments of `fencepost txn find-hanging`.
@@ -93,7 +93,8 @@ impl FindHanging {
         let mut hanging = self
             .open_transactions(client, &cluster, topic_partitions)
             .await?;
-        // The open transactions of a mirror have their coordinator in the source cluster.
+        // Transactions that `fencepost mirror` is copying have their coordinator in the source
+        // cluster.
         let topics: BTreeSet<String> = hanging.iter().map(|open| open.topic.clone()).collect();
         let configs = configs::by_topic(client, &Vec::from_iter(topics)).await?;
         hanging.retain(|open| !configs[&open.topic].as_ref().is_ok_and(configs::is_mirror));
@@ -159,7 +160,7 @@ impl FindHanging {
     }
 
     fn selected_partitions(&self, cluster: &Cluster) -> Result<Vec<PartitionId>, Failure> {
-        // A broker that is down, or a mistyped ID, must not pass for one without findings.
+        // Fail if the broker is down or its ID is mistyped, instead of reporting no findings.
         self.broker_id.map(|id| cluster.broker(id)).transpose()?;
         if let (Some(topic), Some(partition)) = (&self.topic, self.partition) {
             let topic_partition = (topic.clone(), partition);

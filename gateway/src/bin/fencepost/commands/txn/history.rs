@@ -1,4 +1,5 @@
-//! `fencepost txn history` and `watch`: past and future state transitions.
+//! `fencepost txn history` and `watch`: print the recorded state transitions of transactions, or
+//! follow them live. Both use the admin API.
 
 use std::io::{self, Write as _};
 use std::ops::ControlFlow;
@@ -18,12 +19,14 @@ use crate::signals::Signals;
 
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
+/// A transaction's change of state, as the admin API reports it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Transition {
     at: String,
     at_ms: i64,
     transactional_id: String,
+    /// The transaction's sequence number within its transactional ID.
     txn_seq: u64,
     from: String,
     to: String,
@@ -111,14 +114,14 @@ pub(super) struct Watch {
     count: Option<u64>,
 }
 
-/// Prints the events of a stream as its bytes arrive.
+/// Prints server-sent events as their bytes arrive. A blank line ends each event.
 #[derive(Default)]
 struct Printer {
     format: Format,
     /// The bytes after the last complete event.
     rest: Vec<u8>,
     last_id: Option<String>,
-    /// Transitions that are still wanted.
+    /// Transitions to print before exiting.
     remaining: u64,
 }
 
@@ -190,10 +193,10 @@ impl Watch {
         format!("events/transactions?{}", all.collect::<Vec<_>>().join("&"))
     }
 
-    /// Once it has been connected, it reconnects and resumes for as long as it runs.
+    /// Prints the event stream. Once an event has arrived, it reconnects and resumes after outages.
     async fn follow(&self, connect: &ConnectArgs, format: Format) -> Result<(), Failure> {
         let admin = self.admin.open_for(connect).await?;
-        // The stream has no timeout, so a silent port would pass for an idle broker.
+        // The stream has no timeout, so first check that the port responds at all.
         admin.cluster().await?;
         let mut is_down = false;
         let mut printer = Printer {

@@ -1,4 +1,5 @@
-//! The subcommands that send requests to coordinators: `list`, `describe` and `force-terminate`.
+//! The `fencepost txn` subcommands that call coordinators: `list`, `describe` and
+//! `force-terminate`.
 
 use clap::Args;
 use gateway::client::topics::str_bytes;
@@ -14,9 +15,7 @@ use serde::Serialize;
 use super::or_none;
 use crate::output::{Failure, Row, check};
 
-/// TRANSACTIONAL_ID_NOT_FOUND.
 const NOT_FOUND: i16 = 105;
-/// INVALID_TRANSACTION_TIMEOUT.
 const INVALID_TIMEOUT: i16 = 50;
 /// A timeout, in milliseconds, that every broker allows.
 const TIMEOUT_ALLOWED_MS: i32 = 1_000;
@@ -78,7 +77,7 @@ pub(super) async fn of_producers(
     list(client, &all, producers).await
 }
 
-/// The transactional id whose ongoing transaction has this producer and includes this partition.
+/// Finds this producer's ongoing transaction on a partition, and returns the command to abort it.
 pub(super) async fn ongoing(
     client: &mut Client,
     (pid, epoch): (i64, i16),

@@ -1,4 +1,4 @@
-//! `fencepost txn`: the verbs of Kafka's `kafka-transactions`, and three that use the admin API.
+//! `fencepost txn`: the subcommands of `kafka-transactions`, and three that use the admin API.
 
 mod explain;
 mod hanging;

@@ -1,4 +1,4 @@
-//! The subcommands that send requests to partition leaders: `describe-producers` and `abort`.
+//! The `fencepost txn` subcommands that call partition leaders: `describe-producers` and `abort`.
 
 use clap::Args;
 use gateway::client::topics::{Cluster, PartitionId, omitted_error, str_bytes};

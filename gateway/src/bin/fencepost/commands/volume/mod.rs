@@ -1,4 +1,5 @@
-//! `fencepost volume check`: whether a file system gives the guarantees that brokers rely on.
+//! `fencepost volume check`: tests whether a file system gives the guarantees that brokers need
+//! from the data directory that they share (the volume).
 
 mod mount;
 mod probes;

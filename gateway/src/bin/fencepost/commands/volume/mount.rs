@@ -1,4 +1,5 @@
-//! The type and options of a mount. They decide what other hosts see, which one host cannot test.
+//! Rates the type and options of a mount for `fencepost volume check`. They decide what brokers on
+//! other hosts see, which a test on one host cannot show.
 
 use std::path::Path;
 

@@ -1,5 +1,6 @@
-//! File system probes. Each changes files through one mount and reads them through the other, which
-//! has accessed them before and may have cached them.
+//! The probes of `fencepost volume check`, one for each file system guarantee that brokers need to
+//! share a directory. Each changes files through one mount (`own`) and reads them through a second
+//! (`other`), which has accessed them before and may have cached them.
 
 use std::sync::Barrier;
 use std::time::Duration;
@@ -215,7 +216,8 @@ impl Prober<'_> {
         shows("two")
     }
 
-    /// A takeover removes the files that the former owner was about to rename.
+    /// A broker fences the former owner of a file by removing the temporary files that it was about
+    /// to rename. Those renames must then fail.
     fn remove(&self, path: &VolumePath) -> Outcome {
         self.write(path, "old")?;
         self.read(path)?;

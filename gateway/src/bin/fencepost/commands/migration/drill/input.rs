@@ -1,4 +1,5 @@
-//! The records that a drill feeds to the application, in slices.
+//! The records that `fencepost drill` feeds to the application under test. They are split into
+//! consecutive slices, so that a fault can be injected between two of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -101,7 +102,7 @@ impl Input {
     }
 }
 
-/// Every run gets the same batches, and so the same timestamps.
+/// Builds the batches once, so that every run gets the same timestamps.
 fn slices(all: &BTreeMap<String, Vec<Record>>, partitions: u32) -> Vec<Slice> {
     let now_ms = Env::real().clock.wall_ms();
     let mut slices: [Slice; SLICES] = Default::default();
@@ -122,6 +123,7 @@ fn slices(all: &BTreeMap<String, Vec<Record>>, partitions: u32) -> Vec<Slice> {
     slices.into_iter().filter(|it| !it.is_empty()).collect()
 }
 
+/// Writes a slice with `acks=all`, as a producer without idempotence.
 pub(super) async fn write(remote: &mut Remote, slice: &Slice) -> Result<(), Failure> {
     let producer = Producer {
         id: ProducerId(-1),

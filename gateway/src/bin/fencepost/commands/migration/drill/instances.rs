@@ -1,4 +1,5 @@
-//! The presets that run a second instance of the application.
+//! The fault scenarios (presets) of `fencepost drill` that run a second instance of the application
+//! under test: a rebalance, and a zombie that resumes after it was replaced.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ type Member = (String, String);
 
 impl Run<'_> {
     /// Starts the second instance, and waits until it has joined a group. The preset delays
-    /// heartbeats, so the first instance gets the next slice before it learns of the rebalance.
+    /// heartbeats, so the first instance gets more input before it learns of the rebalance.
     pub(super) async fn begin_rebalance(&mut self) -> Result<(), Failure> {
         let before = self.members().await?;
         if before.is_empty() {
@@ -32,7 +33,7 @@ impl Run<'_> {
             .await
     }
 
-    /// Waits until the rebalance is over, so that both instances share the remaining slices.
+    /// Waits until the rebalance is over, so that both instances share the remaining input.
     pub(super) async fn end_rebalance(&mut self) -> Result<(), Failure> {
         self.remove_faults().await?;
         let deadline = self.remote.client.monotonic() + self.drill.stuck_after;
@@ -74,7 +75,8 @@ impl Run<'_> {
         Ok(other_runs && self.transactional_ids().await? <= self.first_instance_txn_ids)
     }
 
-    /// Starts the second instance, and waits until it has reached `goal`.
+    /// Starts the second instance, and waits until `is_reached`. `goal` describes that condition
+    /// for the report. If it is never reached, the preset is skipped or inconclusive.
     async fn add_instance(
         &mut self,
         preset: Preset,

@@ -1,4 +1,5 @@
-//! Bugs of client libraries that make a correct application fail a drill.
+//! Detects client library bugs that make a correct application fail `fencepost drill`, so that the
+//! report can suggest a workaround.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};

@@ -1,5 +1,6 @@
-//! `fencepost drill`: runs an application against a throw-away broker under faults, and compares
-//! its output with that of runs without faults.
+//! `fencepost drill`: tests whether an application is exactly-once. It runs the application against
+//! a temporary broker once per preset (a predefined fault scenario), and compares its output with
+//! that of runs without faults.
 
 mod input;
 mod instances;

@@ -1,4 +1,5 @@
-//! An application's committed output as a multiset of records, and how two of them differ.
+//! An application's committed output as a multiset of records. `fencepost drill` compares the
+//! output under a fault with that of a run without faults, to find lost and duplicated records.
 
 use std::collections::BTreeMap;
 
@@ -84,7 +85,8 @@ impl Output {
     }
 }
 
-/// A JSON value without the fields at `paths`; `None` if it is not JSON.
+/// A JSON value with the fields at `paths` set to null; `None` if it is not JSON or there are no
+/// paths. A path has the form `a.b`, `$.a.b` or `/a/b`.
 fn without_fields(value: &[u8], paths: &[String]) -> Option<Vec<u8>> {
     paths.first()?;
     let mut json: Value = serde_json::from_slice(value).ok()?;

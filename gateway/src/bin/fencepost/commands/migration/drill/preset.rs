@@ -1,4 +1,4 @@
-//! The faults that a drill injects.
+//! The predefined fault scenarios (presets) under which `fencepost drill` runs an application.
 
 use clap::ValueEnum;
 use gateway::client::CLIENT_ID;
@@ -26,6 +26,7 @@ pub(super) enum Preset {
 pub(super) enum Victim {
     Broker,
     Application,
+    /// The application is paused until a second instance has replaced it, and then resumed.
     Zombie,
 }
 

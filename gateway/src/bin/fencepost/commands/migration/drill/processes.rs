@@ -1,5 +1,5 @@
-//! The broker and the application of one run. Each has its own process group, and is killed with
-//! it when dropped.
+//! The child processes of `fencepost drill`: a temporary broker and the application under test.
+//! Each has its own process group, which is killed when the [`Process`] is dropped.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -65,6 +65,7 @@ impl Process {
         self.0.try_wait().ok()?
     }
 
+    /// Starts a broker with fault injection enabled, and waits until it is ready.
     pub(super) fn broker(
         drill: &Drill,
         dir: &Path,
@@ -132,7 +133,7 @@ impl Process {
     }
 }
 
-/// The last line of a log that is not blank.
+/// The last line of a log that is not blank, shortened for an error message.
 pub(super) fn last_line(path: &Path) -> String {
     let lines = File::open(path)
         .into_iter()

@@ -1,4 +1,5 @@
-//! One run of a drill: feeds the input, injects a preset, and waits until the application is done.
+//! One run of `fencepost drill`. It starts a broker and the application under test, feeds the input
+//! slice by slice, injects the faults of one scenario (a preset), and collects the output.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -72,6 +73,7 @@ pub(super) struct State {
     committed: BTreeMap<PartitionId, i64>,
 }
 
+/// Whether this is an internal topic that Kafka Streams both writes and reads.
 fn is_repartition(topic: &str) -> bool {
     topic.ends_with("-repartition")
 }
@@ -121,6 +123,7 @@ impl<'a> Run<'a> {
         })
     }
 
+    /// Feeds all input. Returns the output, or the reason why the application is stuck.
     async fn feed(&mut self, preset: Option<Preset>) -> Result<Result<Output, String>, Failure> {
         for topic in self.input.topics.iter().chain(&self.drill.topic) {
             let created = create(
@@ -157,7 +160,8 @@ impl<'a> Run<'a> {
             }
         }
         if let Some(preset @ Preset::AbortedInput) = preset {
-            // These would bring back old values, which --compare last-per-key sees too.
+            // If read, these records would restore old values, so `--compare last-per-key` detects
+            // the error too.
             input::write_aborted(&mut self.remote, &slices[0]).await?;
             self.verdict = preset.pass_verdict();
         }
@@ -266,7 +270,8 @@ impl<'a> Run<'a> {
         Ok(None)
     }
 
-    /// Returns whether the preset has just fired, and then stops its victim.
+    /// Returns whether the preset's fault has just fired. If so, restarts or pauses the process
+    /// that the preset targets.
     async fn poll_fault(&mut self) -> Result<bool, Failure> {
         let Some(preset) = self.armed else {
             return Ok(false);
@@ -327,7 +332,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Records that the application can read, and for which it has not committed an offset.
+    /// Describes records that the application can read but has not committed an offset for, if any.
     pub(super) async fn uncommitted(&mut self, state: &State) -> Option<String> {
         for (topic_partition, bounds) in &state.bounds {
             let (topic, partition) = topic_partition;
@@ -359,6 +364,7 @@ impl<'a> Run<'a> {
         None
     }
 
+    /// The committed records of all topics except the input and Kafka Streams' internal topics.
     async fn output(&mut self) -> Result<Output, Failure> {
         let mut output = Output::default();
         for (topic_partition, bounds) in self.state().await?.bounds {

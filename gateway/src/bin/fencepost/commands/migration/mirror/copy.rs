@@ -1,4 +1,5 @@
-//! Fetches and imports a share of the partitions, through one pair of connections.
+//! A worker of `fencepost mirror`. It fetches some of the partitions from the source, and *imports*
+//! their batches into the target: a special Produce request stores them at their original offsets.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +40,7 @@ pub(super) struct Worker<'a> {
 }
 
 impl PartitionCopy {
-    /// The target log, unless the copy has failed or must be reloaded in the next pass.
+    /// The target log, unless the copy has failed or its state must be read again.
     fn active_log(&self) -> Option<TargetLog> {
         self.log.filter(|_| self.failure.is_none())
     }
@@ -51,7 +52,7 @@ impl PartitionCopy {
     }
 
     fn fail(&mut self, failure: Failure) {
-        // The next refresh of the topics shows whether it was promoted or deleted.
+        // The target topic was made writable or deleted. The next topic refresh shows which.
         if failure.is(ResponseError::PolicyViolation)
             || failure.is(ResponseError::UnknownTopicOrPartition)
         {
@@ -119,6 +120,7 @@ impl Worker<'_> {
         }
     }
 
+    /// Adds (`sign` 1) or subtracts (-1) a partition's uncopied offsets in the progress counter.
     fn adjust_remaining(&self, copy: &PartitionCopy, sign: i64) {
         let left = copy.log.map_or(0, |log| {
             copy.source_bounds.end - log.end.max(copy.source_bounds.start)
@@ -134,6 +136,7 @@ impl Worker<'_> {
             .iter_mut()
             .filter(|copy| copy.log.is_none())
             .collect();
+        // An import without records returns the log's start, end and last append time.
         let probes = copies
             .iter()
             .map(|it| (it.topic_partition.clone(), PartitionProduceData::default()));
@@ -165,14 +168,16 @@ impl Worker<'_> {
                 if batch.header().last_offset() != end - 1 {
                     continue;
                 }
+                // A filler is an empty batch over an offset gap, and cannot be matched to the
+                // source.
                 log.last = Some(*batch.header()).filter(|header| !is_filler(header));
             }
             copy.log = Some(log);
         }
     }
 
-    /// `None` when nothing is left to do. One slow partition can empty a whole response, so after
-    /// a stall the partitions take turns to be fetched alone.
+    /// Fetches once and plans the imports; `None` when nothing is left to do. One slow partition
+    /// can empty a whole response, so after a stall the partitions take turns to be fetched alone.
     async fn fetch(
         &mut self,
         copies: &mut [&mut PartitionCopy],
@@ -205,13 +210,14 @@ impl Worker<'_> {
         let mut all = source
             .fetch_stored(&wanted, Isolation::ReadUncommitted)
             .await;
+        // `None` disables the check for lost tombstones.
         let now_ms = (!self.skips_deleted).then(|| self.source.client.now_ms());
         for copy in copies {
             let (Some(fetched), Some(log)) = (copy.take_result(&mut all), copy.log) else {
                 continue;
             };
             if fetched.data.error_code == OFFSET_OUT_OF_RANGE {
-                // The next pass reads the bounds again and finds the cause.
+                // The next `copy_to_end` reads the bounds again and finds the cause.
                 self.adjust_remaining(copy, -1);
                 copy.log = None;
                 continue;

@@ -1,5 +1,6 @@
-//! `fencepost mirror`: copies topics into Fencepost at the same offsets. The target holds all
-//! state, so any run resumes an earlier one. The source is only read.
+//! `fencepost mirror`: copies topics into Fencepost at the same offsets. A copy is a read-only
+//! *mirror* until it is *promoted* to an ordinary topic. The target holds all state, so any run
+//! resumes an earlier one. The source is only read.
 
 mod copy;
 mod offsets;
@@ -103,7 +104,7 @@ impl Row for Mirrored {
 #[derive(Debug, Default)]
 struct Progress {
     bytes: Cell<u64>,
-    /// Number of offsets that the current pass has yet to copy.
+    /// Number of offsets still to copy, up to the high watermarks that were last read.
     remaining: Cell<i64>,
 }
 
@@ -128,7 +129,7 @@ impl Mirror {
         }
         match Box::pin(self.mirror()).await {
             Ok(rows) => render(&rows, self.format),
-            // A mirror that has stopped exits with 1.
+            // An incomplete copy is a failure (exit code 1), not an inconclusive result.
             Err(Failure::Inconclusive(why)) => Err(Failure::Rejected(why)),
             Err(failure) => Err(timeout_as_unreachable(failure)),
         }
@@ -137,6 +138,7 @@ impl Mirror {
     async fn mirror(&self) -> Result<Vec<Mirrored>, Failure> {
         let connect = |to, config: &Option<_>| Connect::to(to, config.as_ref(), self.timeout);
         let mut target = Remote::open(&connect(&self.to, &self.to_config)).await?;
+        // Only a Fencepost broker that supports mirrors reports this config.
         if !target
             .with_retries(configs::for_any_broker)
             .await?

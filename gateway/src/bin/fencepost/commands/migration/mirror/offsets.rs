@@ -1,4 +1,5 @@
-//! Copies group offsets. They are never lowered, and never exceed the target's log end offset.
+//! Copies group offsets for `fencepost mirror`, so that consumers resume at the same record on the
+//! target. Offsets are never lowered, and never exceed the target's log end offset.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +31,7 @@ impl Run<'_> {
             let mut wanted = Vec::new();
             for (topic_partition, it) in offsets {
                 let topic = self.topics.get(&topic_partition.0);
+                // A promoted topic is already writable on the target, and is no longer copied.
                 let is_mirror = topic.is_some_and(|topic| !topic.is_promoted);
                 let copy = self.copies.get(topic_partition);
                 let log = copy.and_then(|copy| copy.log).filter(|_| is_mirror);
@@ -86,8 +88,8 @@ impl Run<'_> {
         Ok(skipped)
     }
 
-    /// Names the idle groups with an offset that only the target has. It may be the copy of one
-    /// that was deleted on the source, to read the partition again.
+    /// Reports the idle groups with an offset that only the target has. An operator may have
+    /// deleted it on the source, after it was copied, to make the group read the partition again.
     pub(super) async fn target_only_offsets(
         &mut self,
         source: &BTreeMap<String, GroupOffsets>,

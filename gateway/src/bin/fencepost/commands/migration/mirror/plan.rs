@@ -1,4 +1,6 @@
-//! Pure logic that decides what to fetch for one partition, and which batches to import.
+//! Pure logic of `fencepost mirror`: decides what to fetch from a source partition, and which
+//! batches to *import*, that is, append to the target at their original offsets. The target accepts
+//! no offset gaps, so empty *filler* batches cover those left by compaction or retention.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use gateway::client::batches::split;
@@ -13,7 +15,7 @@ use crate::output::Failure;
 
 /// The largest batch that the default store accepts.
 pub(in crate::commands::migration) const BATCH_LEN_MAX: usize = 64 << 20;
-/// The largest offset gap. It needs 65,536 fillers: empty batches that cover missing offsets.
+/// The largest offset gap. It needs about 65,536 fillers.
 const GAP_MAX: i64 = 1 << 47;
 const START_OVER: &str = "delete the topic on the target to copy it again";
 
@@ -26,7 +28,7 @@ pub(super) struct PartitionCopy {
     pub(super) delete_retention_ms: Option<i64>,
     /// `None` until it has been read from the target.
     pub(super) log: Option<TargetLog>,
-    /// The source's bounds at the start of this pass.
+    /// The source's bounds when they were last read. Copying stops at their end.
     pub(super) source_bounds: Bounds,
     /// When the copy was last known to be complete; `None` during the first copy.
     pub(super) caught_up_ms: Option<i64>,
@@ -98,6 +100,7 @@ impl PartitionCopy {
             && log.verified_epoch != Some(epoch)
     }
 
+    /// Decides the next step. `epoch` is the source's current leader epoch.
     pub(super) fn next(
         &self,
         log: TargetLog,
@@ -243,7 +246,8 @@ impl PartitionCopy {
         })
     }
 
-    /// A gap may hide a tombstone or a marker that records copied earlier depend on.
+    /// Fails on a gap before `next` if the copy has lagged by more than `delete.retention.ms`. The
+    /// gap may then hide a tombstone or a marker that records copied earlier depend on.
     fn check_gap(&self, log: TargetLog, next: i64, now_ms: Option<i64>) -> Result<(), String> {
         let since = self.first_import_ms.or(self.caught_up_ms);
         let (Some(now), Some(since), Some(limit)) = (now_ms, since, self.delete_retention_ms)

@@ -1,4 +1,5 @@
-//! The cut-over: turns mirrors into ordinary topics. It cannot be undone.
+//! The cut-over of `fencepost mirror`: promotes mirrors (read-only copies of source topics) to
+//! ordinary, writable topics. It cannot be undone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -118,7 +119,7 @@ fn fail_if_any(mut reasons: Vec<String>, advice: &str) -> Result<(), Failure> {
     Err(Failure::Rejected(reasons.join(MESSAGE_SEPARATOR)))
 }
 
-/// Promotes the target's selected mirrors as they are.
+/// Promotes the target's selected mirrors as they are, without contacting the source.
 pub(super) async fn force_promote(
     selection: &Selection,
     target: &mut Remote,
@@ -146,7 +147,8 @@ pub(super) async fn force_promote(
     Ok(rows.collect())
 }
 
-/// Closes the topics to imports first, so that no transaction can be opened after the abort.
+/// Marks the topics as promoted, then aborts their open copied transactions. A promoted topic
+/// accepts no more copied batches, so none can open a transaction after the abort.
 async fn promote(target: &mut Remote, topics: &[String]) -> Result<(), Failure> {
     for (name, configs) in target
         .with_retries(async |it| configs::by_topic(it, topics).await)
@@ -170,6 +172,7 @@ async fn promote(target: &mut Remote, topics: &[String]) -> Result<(), Failure> 
             ));
         }
     }
+    // A Produce request with this tagged field makes Fencepost abort them.
     let mut abort = PartitionProduceData::default();
     abort.unknown_tagged_fields.insert(ABORT_TAG, Bytes::new());
     let aborts = target

@@ -1,4 +1,5 @@
-//! Creates the mirror topics, and keeps their partition counts and configs up to date.
+//! Creates the target topics of `fencepost mirror`, and keeps their partition counts and configs in
+//! sync with the source. Each is a read-only *mirror* until it is *promoted* to an ordinary topic.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +21,8 @@ use super::{PASS_INTERVAL, Run, is_transient};
 use crate::commands::migration::portable::{self, Configs, Portable, portable};
 use crate::output::{Failure, check, check_with_message};
 
-/// REQUEST_TIMED_OUT, TOPIC_ALREADY_EXISTS and INVALID_PARTITIONS: the change may have been made,
-/// by a retry or by another mirror. The next refresh of the topics shows whether it was.
+/// `REQUEST_TIMED_OUT (7)`, `TOPIC_ALREADY_EXISTS (36)` and `INVALID_PARTITIONS (37)`: the change
+/// may have been applied, by a retry or another `mirror` process. The next refresh shows if it was.
 const MAYBE_APPLIED_ERRORS: [i16; 3] = [7, 36, 37];
 
 #[derive(Debug)]
@@ -116,6 +117,7 @@ impl Run<'_> {
         Ok(is_settled)
     }
 
+    /// The value of [`SOURCE_CONFIG`], which ties a mirror to its source cluster and topic ID.
     fn identity(&self, topic: &str) -> String {
         format!(
             "{}/{}",
@@ -158,6 +160,7 @@ impl Run<'_> {
         )))
     }
 
+    /// Applies at most one change to the target topic. Returns `true` if it was already in sync.
     async fn sync_topic(
         &mut self,
         name: &str,
@@ -215,7 +218,7 @@ impl Run<'_> {
     }
 }
 
-/// The value of [`COPIED_CONFIG`] for partitions with these bounds.
+/// The value of [`COPIED_CONFIG`]. It is stored at promotion, to detect later writes to the source.
 pub(super) fn sum_of_ends(bounds: &BTreeMap<PartitionId, Bounds>) -> String {
     let ends = bounds.values().map(|bounds| i128::from(bounds.end));
     ends.sum::<i128>().to_string()

@@ -1,4 +1,5 @@
-//! Whether each group of LEFT would resume at the same record on RIGHT.
+//! The group check of `fencepost verify`: whether each group of the reference cluster (LEFT) would
+//! resume at the same record on the copy (RIGHT).
 
 use std::collections::BTreeMap;
 
@@ -20,6 +21,7 @@ pub(super) struct GroupComparison {
     /// LEFT's offsets at the start. RIGHT must reach them.
     left: Offsets,
     right: Offsets,
+    /// Whether RIGHT's offsets changed during the check, which makes a mismatch inconclusive.
     has_right_moved: bool,
 }
 
@@ -109,7 +111,7 @@ impl GroupComparison {
         })
     }
 
-    /// Reports on each group. Returns a reset plan with the equivalent offsets on RIGHT.
+    /// Reports on each group. Returns the equivalent offsets on RIGHT, as CSV for `reset-offsets`.
     pub(super) async fn compare(
         &self,
         verify: &Verify,
@@ -128,6 +130,7 @@ impl GroupComparison {
                 }
                 (Ok(offsets), _) => offsets,
             };
+            // `proven` counts the equal offsets whose partitions also have equal records.
             let (mut equal, mut proven) = (0, 0);
             for (topic_partition, &offset) in offsets {
                 // A partition that is missing on one side is reported separately.

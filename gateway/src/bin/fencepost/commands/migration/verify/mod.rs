@@ -1,4 +1,5 @@
-//! `fencepost verify`: compares two clusters. LEFT is the reference. Neither is written to.
+//! `fencepost verify`: checks that a cluster (RIGHT) is a correct copy of a reference cluster
+//! (LEFT), with the same topics, records and group offsets. Neither is written to.
 
 mod groups;
 mod partition;
@@ -84,7 +85,7 @@ impl Verify {
     pub(crate) async fn run(self) -> Result<String, Failure> {
         self.reporting.begin()?;
         if let Some(path) = &self.offsets_out {
-            // If this run fails, no earlier plan is left to be applied.
+            // If this run fails, no offsets of an earlier run are left to be applied.
             write_file(path, "")?;
         }
         let report = Box::pin(self.compare()).await.map_err(incomplete)?;
@@ -114,6 +115,7 @@ impl Verify {
         let mut groups = GroupComparison::read(self, clusters, &topics).await?;
         let mut pairs = topics::compare(self, clusters, &topics, &mut report).await?;
         groups.watch(&mut pairs);
+        // `--settle` is the time that RIGHT gets to catch up.
         let deadline = clusters.left.client.monotonic() + self.settle;
         let mut all: Vec<&mut PartitionPair> = pairs.iter_mut().collect();
         partition::refresh_bounds(clusters, &mut all).await;

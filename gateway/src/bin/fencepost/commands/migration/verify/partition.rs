@@ -1,4 +1,5 @@
-//! The verdict on one partition, from its bounds and its records.
+//! Decides for `fencepost verify` whether a partition of the reference cluster (LEFT) equals its
+//! copy (RIGHT), from their offset bounds and their records.
 
 use std::collections::BTreeMap;
 
@@ -74,7 +75,7 @@ impl PartitionPair {
         }
     }
 
-    /// LEFT's first high watermark.
+    /// LEFT's high watermark when the check began.
     pub(super) fn initial_high_watermark(&self) -> i64 {
         self.initial.map_or(0, |[left, _]| left.end)
     }
@@ -108,6 +109,7 @@ impl PartitionPair {
         self.outcome = outcome.unwrap_or_else(|failure| Outcome::Unreadable(failure.to_string()));
     }
 
+    /// Compares a copy that must have every record at the same offset.
     async fn by_offset(
         &mut self,
         verify: &Verify,
@@ -137,7 +139,8 @@ impl PartitionPair {
         };
         let compared = comparison.by_offset().await?;
         let compared = match compared {
-            // A comparison by key is valid only if both sides have the newest records.
+            // Compaction left records on one side only, so compare by key. That is valid only if
+            // both sides have the newest records.
             Ok((paired, true)) if by_bounds.is_none() => {
                 comparison.ranges[0].end = left.stable;
                 comparison.ranges[1].end = right.stable;
@@ -160,6 +163,7 @@ impl PartitionPair {
         })
     }
 
+    /// Compares a copy whose offsets may differ, such as one from MirrorMaker 2.
     async fn by_content(
         &mut self,
         verify: &Verify,
@@ -177,7 +181,8 @@ impl PartitionPair {
         };
         let (stopped, first) = match comparison.in_order().await? {
             Ok(records) => {
-                // On a busy copy some transaction is always open, after all that was compared.
+                // A busy copy always has an open transaction. Ignore it if it follows all compared
+                // records and LEFT is still being written to.
                 let hides = left.stable < self.initial_high_watermark()
                     || left.end == self.initial_high_watermark();
                 return Ok(open.filter(|_| hides).unwrap_or(Outcome::Equal(records)));

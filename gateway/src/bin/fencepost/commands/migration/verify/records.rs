@@ -1,4 +1,5 @@
-//! The ways of reading a partition and its copy to compare their records.
+//! Compares the records of a partition for `fencepost verify`: by offset, in order, or by key. In
+//! every pair, index 0 is the reference cluster (LEFT) and index 1 is the copy (RIGHT).
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -46,6 +47,7 @@ struct Rules {
 #[derive(Debug, Default)]
 struct Latest {
     records: [Option<(i64, u128)>; 2],
+    /// Whether LEFT got a new record for the key during the check.
     is_rewritten: bool,
 }
 
@@ -169,6 +171,8 @@ impl Comparison<'_> {
         shown
     }
 
+    /// A hash table within this worker's memory budget. It may hold only a range of the hashes, so
+    /// callers read the records again while `advance` returns `true`.
     fn table<V: Default>(&self) -> Table<V> {
         Table::new((usize::from(self.verify.memory) << 20) / WORKERS)
     }
@@ -283,6 +287,7 @@ impl Comparison<'_> {
     /// Counts the committed records that are missing, extra or duplicated on RIGHT.
     pub(super) async fn count_differences(&mut self) -> Result<String, Failure> {
         let (rules, high_watermark) = (self.rules(), self.pair.initial_high_watermark());
+        // Occurrences of each record: on LEFT, on RIGHT, and on LEFT since the check began.
         let mut table = self.table::<[u64; 3]>();
         let (mut missing, mut extra, mut duplicated) = (0, 0, 0);
         loop {

@@ -1,12 +1,13 @@
-//! A map keyed by 128-bit hash, with bounded memory. When it is full, it narrows its range of
-//! hashes, and the caller reads its input again for the rest.
+//! A map keyed by 128-bit hash, with which `fencepost verify` compares partitions of any size in
+//! bounded memory. When it is full, it narrows its range of hashes, and the caller reads its input
+//! again for the rest.
 
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
 pub(super) struct Table<V> {
     entries: BTreeMap<u128, V>,
-    /// The hashes of this pass, both inclusive.
+    /// The current range of hashes, both ends inclusive.
     low: u128,
     high: u128,
     entries_max: usize,
@@ -23,9 +24,10 @@ impl<V: Default> Table<V> {
         }
     }
 
-    /// `None` if the hash belongs to another pass.
+    /// `None` if the hash is outside the current range.
     pub(super) fn entry(&mut self, hash: u128) -> Option<&mut V> {
         if self.entries.len() >= self.entries_max {
+            // Drop the highest quarter. A later range covers those hashes.
             let cut = *self.entries.keys().nth(self.entries_max * 3 / 4)?;
             self.entries.split_off(&cut);
             self.high = cut - 1;
@@ -34,12 +36,12 @@ impl<V: Default> Table<V> {
         is_in_pass.then(|| self.entries.entry(hash).or_default())
     }
 
-    /// The values of this pass.
+    /// Removes and returns the values of the current range.
     pub(super) fn take(&mut self) -> impl Iterator<Item = V> + use<V> {
         std::mem::take(&mut self.entries).into_values()
     }
 
-    /// Starts the next pass, if one is needed.
+    /// Moves on to the remaining hashes. Returns `false` if there are none.
     pub(super) fn advance(&mut self) -> bool {
         let Some(low) = self.high.checked_add(1) else {
             return false;

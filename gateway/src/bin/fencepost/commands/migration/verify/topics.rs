@@ -1,4 +1,5 @@
-//! Compares the partition count and configs of each topic.
+//! The topic check of `fencepost verify`: compares partition counts and configs between the
+//! reference cluster (LEFT) and its copy (RIGHT).
 
 use std::collections::BTreeSet;
 
@@ -91,6 +92,7 @@ pub(super) async fn compare(
             let mut pair =
                 PartitionPair::new(topic_partition.clone(), (copy.clone(), topic_partition.1));
             pair.is_compacted = either(configs::is_compacted);
+            // With LogAppendTime, records that were produced again have new timestamps.
             pair.ignores_timestamps = appends_time && verify.pairing == Match::Content;
             pairs.push(pair);
         }
@@ -104,6 +106,7 @@ fn compare_configs(both: [&ConfigMap; 2], subject: &str, report: &mut Report) {
         .flatten()
         .filter(|(_, config)| config.source == Source::Topic);
     let keys: BTreeSet<&str> = set.map(|(key, _)| key.as_str()).chain(ESSENTIAL).collect();
+    // `import::CONFIGS` hold the state of `fencepost mirror`, so they are expected to differ.
     for key in keys
         .into_iter()
         .filter(|key| !import::CONFIGS.contains(key))
