@@ -1,5 +1,6 @@
-//! Services that drive the state machines. Each checks ownership, loads state, decides, persists
-//! the decision, runs its effects and responds.
+//! The tasks that drive the pure state machines in `machine`, and store their state on the volume,
+//! a directory tree that brokers share. For each request, a service checks that this broker owns
+//! the state, loads it, decides, persists the decision, runs its effects and responds.
 //!
 //! Each module imports only from those below it in this table.
 //!

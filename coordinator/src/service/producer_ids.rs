@@ -40,10 +40,10 @@ pub enum BlockFileError {
 /// Stores the end of the reserved blocks in `producer_ids/kaas-<id>.json`. Await its futures only
 /// in an I/O task.
 pub trait BlockFile: Send + Sync + Debug + 'static {
-    /// The first local value not yet reserved; 0 when the file was never written.
+    /// The first unreserved position in this broker's ID range; 0 if the file was never written.
     fn read(&self) -> BoxFuture<'_, Result<i64, BlockFileError>>;
-    /// Durably stores `next_block` as the first unreserved local value. After an error the write
-    /// may or may not have been applied, but it cannot take effect later.
+    /// Durably stores `next_block` as the first unreserved position. After an error the write may
+    /// or may not have been applied, but it cannot take effect later.
     fn reserve(&self, next_block: i64) -> BoxFuture<'_, Result<(), BlockFileError>>;
 }
 
@@ -67,6 +67,7 @@ pub enum ProducerIdError {
 /// The outcome of the last reservation.
 #[derive(Debug, Clone, Default)]
 struct Reservation {
+    /// Counts finished reservations, so that a waiter can recognize a new outcome.
     number: u64,
     failed: Option<ProducerIdError>,
 }
@@ -210,7 +211,8 @@ impl Worker {
         });
     }
 
-    /// Reserves one block. Returns `None` if a planted fault has already published it.
+    /// Reserves one block. Returns `None` if it is already published, which happens only when a
+    /// test plants the bug `BlockBeforeDurable`.
     async fn reserve(&mut self) -> Result<Option<IdBlock>, ProducerIdError> {
         // Clear the cached value: a failed write may have been applied, so the file is reread.
         let next_block = match self.next_block.take() {

@@ -1,5 +1,6 @@
-//! Offline corruption check. It starts a broker on an overlay that leaves the volume unchanged,
-//! then reads every file that a broker would otherwise load on demand.
+//! Offline corruption check of a data directory (the volume). It starts a broker on an in-memory
+//! overlay, which leaves the volume unchanged. That broker takes ownership of all state, and reads
+//! every file that it would otherwise load on demand.
 //!
 //! Each file is therefore validated by the broker's own code.
 
@@ -154,7 +155,8 @@ impl Reader<'_> {
         self.errors.push(AuditError::Unread(error.to_string()));
     }
 
-    /// Checks the files in each shard's directory that are recorded as written.
+    /// Checks the files that earlier owners recorded as written in the directory of each shard (a
+    /// journal that many partitions share).
     async fn shards(&mut self) {
         for (shard, epoch) in self.node.shards() {
             let owner = CurrentOwner {
@@ -204,6 +206,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Checks the files of transactional IDs: one per hash slot.
     async fn txn_slots(&mut self) {
         let files = self.node.txn_files();
         for (slot, epoch) in self.node.txn_slots() {
@@ -263,6 +266,7 @@ impl Reader<'_> {
             Ok(_) | Err(FenceFileError::Damaged(_)) => {}
             Err(error) => self.record_read_error(&error),
         }
+        // Read only so that corrupt files are reported.
         drop(fences.others().await);
         match self.node.block_file().read().await {
             Ok(_) | Err(BlockFileError::Damaged(_)) => {}

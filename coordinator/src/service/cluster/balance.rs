@@ -1,11 +1,13 @@
-//! Sticky placement: an area keeps its owner unless the owner is gone or the load is uneven.
+//! Load balancing for the controller. The unit of ownership is an area: a shard (a journal that
+//! many partitions share), or a hash slot of group IDs or transactional IDs. A move interrupts
+//! clients, so an area keeps its owner unless the owner is gone or the load is uneven.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use store_adapter::ids::{BrokerId, ShardId};
 
-/// A broker's partitions, and its number of areas.
+/// A broker's (partition count, area count).
 type Load = (usize, usize);
 
 /// Assigns every area without an eligible owner to the least loaded broker, then makes at most
@@ -26,6 +28,7 @@ pub(super) fn place(
             None => orphans.push(area),
         }
     }
+    // Place the heaviest first, so that the light ones can even out the rest.
     orphans.sort_by_key(|area| Reverse(weight(*area)));
     let mut orphans = orphans.into_iter();
     let mut moves = 0..moves;
@@ -58,6 +61,7 @@ fn best_move(
     weight: &impl Fn(usize) -> usize,
     loads: &BTreeMap<BrokerId, Load>,
 ) -> Option<usize> {
+    // (partition gain, area gain). The first is half the drop in the sum of squared loads.
     let gain = |area: usize| {
         let weight = weight(area);
         let (from, (_, to)) = (loads.get(&owners[area]?)?, least_loaded(loads, weight)?);

@@ -1,9 +1,13 @@
 //! Broker startup.
 //!
-//! The steps, in order: check that the volume matches this index directory and supports renames;
-//! find the running brokers; claim the broker's area, which gives this process its instance number;
-//! register; then become the controller, or wait until the controller admits this process. After a
-//! crash between any two steps, the next startup can continue.
+//! 1. Check that the shared volume and the local index directory belong to the same cluster, and
+//!    that the volume supports renames.
+//! 2. Find the running brokers.
+//! 3. Claim this broker ID's files with a new instance number, which fences its earlier processes.
+//! 4. Register, and start the watcher task, which writes and reads heartbeats.
+//! 5. Become the controller, or wait until the controller admits this process.
+//!
+//! After a crash between any two steps, the next startup can continue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +36,7 @@ use crate::volume::layout::{self, StateFile};
 #[derive(Debug)]
 pub(super) struct Booted {
     pub(super) shared: Shared,
-    /// The claim of the broker's own area; its epoch is the instance number.
+    /// The right to write this broker's own files. Its epoch is the instance number.
     pub(super) claim: Arc<Claim>,
     pub(super) roster: watch::Receiver<Roster>,
     pub(super) watcher_commands: mpsc::UnboundedSender<WatcherCommand>,
@@ -150,7 +154,8 @@ async fn make_dirs(files: &Files, broker: BrokerId) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Verifies that a file can be renamed from the cluster directory into the data directory.
+/// Verifies that a file can be renamed from the cluster directory into the data directory, because
+/// files are replaced atomically by such a rename.
 async fn check_rename(files: &Files, broker: BrokerId) -> Result<(), StartError> {
     let (from, to) = layout::trial_rename(broker);
     match files.volume.create_new(&from).await {

@@ -1,4 +1,4 @@
-//! A broker's startup settings.
+//! The settings with which a broker creates or joins a cluster.
 
 use std::time::Duration;
 
@@ -19,12 +19,13 @@ pub struct NodeConfig {
     pub listeners: Vec<Listener>,
     /// Version of the software.
     pub version: String,
-    /// Minimum number of shards in the embedded store, at least 1. The count never decreases.
+    /// Minimum number of shards (journals that partitions share) in the embedded store, at least 1.
+    /// The count never decreases.
     pub shards: u32,
     /// Initial feature levels. Levels that the cluster has already finalized take precedence.
     pub features: Levels,
-    /// Whether the assignment is managed externally. If so, the broker rereads it at every
-    /// heartbeat, never modifies it, and rejects topic changes. If no assignment exists yet, the
-    /// broker writes the first one as a single broker would.
+    /// Whether `assignment.json`, which lists leaders and coordinators, is managed externally. If
+    /// so, the broker rereads it at every heartbeat, never modifies it, and rejects topic changes.
+    /// If no assignment exists yet, the broker writes the first one as a single broker would.
     pub assigned: bool,
 }

@@ -14,10 +14,14 @@ use super::membership::Membership;
 #[derive(Debug)]
 pub(super) struct NodeContext {
     pub(super) env: Env,
+    /// The data directory, which the brokers of a cluster share.
     pub(super) volume: Arc<dyn Volume>,
+    /// Identifies this process, and detects other broker processes on this host.
     pub(super) host: Arc<dyn Host>,
+    /// This broker's local record of the cluster ID.
     pub(super) identity: Arc<dyn LocalIdentity>,
     pub(super) config: NodeConfig,
+    /// The cluster ID to use if the volume is empty; `None` for a random one.
     pub(super) new_cluster_id: Option<String>,
     /// `None` for a broker that is started without cluster support.
     pub(super) membership: Option<Membership>,

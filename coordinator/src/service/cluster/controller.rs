@@ -1,4 +1,5 @@
-//! The controller: the only writer of `assignment.json`, topic files and topic tombstones.
+//! The controller: the only writer of topic files, topic tombstones and `assignment.json`, which
+//! tells the brokers on the shared volume what each of them leads and coordinates.
 //!
 //! It loads its state after claiming the role, decides from memory, and replaces one file at a
 //! time. After a failed write the topic's state is uncertain: its files must be reread before it
@@ -40,6 +41,7 @@ pub(super) struct Controller {
     pub(super) changed_at: Duration,
     /// `None` if this broker cannot share the volume.
     pub(super) membership: Option<Membership>,
+    /// The file with the key for inter-broker authentication is known to exist.
     pub(super) has_secret: bool,
     /// The written assignment needs no further balancing.
     pub(super) is_balanced: bool,
@@ -51,6 +53,7 @@ pub(super) struct Controller {
     /// `cluster.json` must be read again before it is changed.
     pub(super) cluster_uncertain: bool,
     epoch: u64,
+    /// This broker's own health, as the next assignment will list it.
     health: Health,
     /// The last assignment written. A write with an unknown outcome counts as written.
     pub(super) written: Option<AssignmentFile>,
@@ -74,7 +77,8 @@ impl Controller {
         let (env, config) = (&context.env, &context.config);
         let path = StateFile::Assignment.path();
         let written: Option<AssignmentFile> = files.read(&claim, &path).await?;
-        // The claim number, unless an older volume has had more controllers than claims.
+        // The controller epoch is the number of the claim that won the role, unless an older volume
+        // has had more controllers than claims.
         let next_epoch = written.as_ref().map_or(0, |old| old.controller_epoch) + 1;
         let mut controller = Self {
             env: env.clone(),
@@ -279,8 +283,9 @@ impl Controller {
         }
     }
 
-    /// Chooses the shards of a topic that grows to `total` partitions. A single broker assigns them
-    /// round-robin, starting at a shard derived from the topic ID.
+    /// Chooses the shard (shared journal) of each partition of a topic that grows to `total`
+    /// partitions. A single broker assigns them round-robin, starting at a shard derived from the
+    /// topic ID.
     fn choose_shards(&self, topic: &Topic, total: u32) -> Vec<ShardId> {
         let owners = self.written.iter().flat_map(|file| &file.shards);
         let owners: Vec<BrokerId> = owners.map(|shard| shard.broker).collect();
@@ -387,6 +392,7 @@ impl Controller {
         let balance = std::mem::take(&mut self.balancing);
         self.is_balanced = false;
         let mut next = self.next_assignment(balance);
+        // Followers read the topic metadata from the assignment. The cached copy does not need it.
         next.set_catalog(self.is_shared().then(|| self.catalog()).as_ref());
         let outcome = self.files.write_assignment(&next).await;
         next.set_catalog(None);

@@ -1,4 +1,5 @@
-//! Reports corrupt files and copies them to quarantine (`INV-V1`).
+//! Tracks corrupt state files for operators, and copies them to a quarantine directory so that
+//! their content survives a repair (`INV-V1`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Errors from broker startup, topic changes and file operations.
+//! Errors from broker startup, topic changes and file operations. The volume is the data directory,
+//! which brokers may share; the index directory is local to a broker.
 
 use store_adapter::ids::BrokerId;
 use store_adapter::volume::VolumeError;

@@ -47,6 +47,8 @@ impl Controller {
         self.change_cluster(change).await
     }
 
+    /// Applies `change` to `cluster.json`. After a write with an unknown outcome, rejects changes
+    /// until the file has been reread.
     pub(super) async fn change_cluster(
         &mut self,
         change: impl FnOnce(&mut ClusterFile) + Send,

@@ -1,5 +1,6 @@
-//! The cluster ID: checks that the volume and the index directory belong to the same cluster, and
-//! creates `cluster.json` on an empty volume.
+//! The cluster ID. It is stored in `cluster.json` on the shared volume and in the broker's local
+//! index directory. Comparing the two keeps a broker from starting on a wrong or unmounted volume.
+//! On an empty volume, the first controller creates `cluster.json`.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -56,7 +57,7 @@ pub(super) fn record_cluster_id(context: &NodeContext, cluster_id: &str) -> Resu
     check_same_cluster(cluster_id, read_local_cluster_id(context)?.as_deref())
 }
 
-/// Reads `cluster.json` without a claim.
+/// Reads `cluster.json` without taking ownership of it, so that no controller is fenced.
 async fn peek_cluster(files: &Files) -> Result<Option<ClusterFile>, StartError> {
     let path = StateFile::Cluster.path();
     let bytes = match files.volume.read(&path, ClusterFile::LEN_MAX).await {
@@ -112,6 +113,7 @@ async fn check_volume_is_new(
         return Err(StartError::VolumeMissing { remembered });
     }
     let root = VolumePath::root();
+    // The first name is expected in the root, and the others in the cluster directory.
     let own_dirs = layout::EMPTY_VOLUME_DIRS;
     for (dir, known) in [
         (root, &own_dirs[..1]),
@@ -157,8 +159,8 @@ async fn is_empty(files: &Files, dir: &VolumePath) -> Result<bool, VolumeError> 
     }
 }
 
-/// Reads `cluster.json` under the controller's claim, or creates it on an empty volume. Then
-/// records the cluster ID in the index directory.
+/// Reads `cluster.json` as the controller, whose ownership `claim` proves, or creates it on an
+/// empty volume. Then records the cluster ID in the index directory.
 pub(super) async fn load_or_create_cluster(
     context: &NodeContext,
     files: &Files,

@@ -1,6 +1,7 @@
-//! Read-only access for operators to producer fences, marker queues and producer ID blocks.
+//! Lets operators read three kinds of files of all brokers: producer fences (minimum epochs),
+//! marker queues (transaction markers that a broker is asked to write) and producer ID blocks.
 //!
-//! Files are read without a claim. An unreadable file is returned with its error, and reporting it
+//! Reading does not take ownership. An unreadable file is returned with its error, and reporting it
 //! as corrupt is left to its owner.
 
 use std::sync::Arc;

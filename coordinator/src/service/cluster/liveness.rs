@@ -1,5 +1,7 @@
-//! Failure detection and controller election. This module uses no I/O and no clock: the watcher
-//! passes in the registrations it read and the time it spent watching.
+//! Failure detection and controller election. A broker's heartbeat is a change to its registration
+//! file. A broker becomes the controller by claiming the next number, which only one can win.
+//!
+//! This module uses no I/O and no clock: the caller passes in the files read and the time elapsed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +31,8 @@ impl WatchedBroker {
         }
     }
 
-    /// Uses the watched broker's own session timeout, so brokers may have different timeouts.
+    /// `None` until the broker is seen running or times out. Uses the watched broker's own session
+    /// timeout, so brokers may have different timeouts.
     pub(super) fn health(&self, default_timeout: Duration) -> Option<Health> {
         let member = self.registration.member();
         let own_timeout = member.as_ref().map(|m| Duration::from_millis(m.session_ms));
@@ -138,6 +141,7 @@ impl Election {
         let candidates = members
             .iter()
             .filter(|m| m.is_live() && m.conflict.is_none());
+        // Lowest ID first, but brokers that are shutting down come last.
         let mut order: Vec<_> = candidates
             .map(|member| (member.health == Some(Health::Draining), member.id))
             .collect();
@@ -145,6 +149,7 @@ impl Election {
         let rank = order.iter().position(|(_, id)| *id == own)?;
         let mut wait = heartbeat * u32::try_from(rank).ok()?;
         if highest > held {
+            // A candidate has claimed a higher number, and may still finish its takeover.
             wait += timeout;
         } else if self.last_claim == held && held > 0 {
             // This broker won the election and then failed to load the controller's files.

@@ -1,4 +1,5 @@
-//! Cluster membership: this broker's settings, the other members, and compatibility checks.
+//! Cluster membership: this broker's settings, the other members, and compatibility checks. Brokers
+//! form a cluster by registering in the same data directory (the volume).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -96,7 +97,7 @@ impl Membership {
 pub struct Member {
     /// The broker ID.
     pub id: BrokerId,
-    /// The instance number of its process.
+    /// Identifies its process: increases each time this broker ID starts.
     pub instance: u64,
     /// `None` until a heartbeat is seen or the session times out.
     pub health: Option<Health>,
@@ -106,6 +107,7 @@ pub struct Member {
     pub peer: Option<String>,
     /// The version of its software.
     pub version: String,
+    /// Its [`NodeConfig::shards`].
     pub(super) shards: u32,
     /// Why it cannot be in one cluster with this broker.
     pub(super) conflict: Option<String>,
@@ -156,13 +158,13 @@ pub(super) fn conflict(
     })
 }
 
-/// The registered brokers and election state, as published by the watcher.
+/// The registered brokers and election state, as published by the heartbeat task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Roster {
     /// Every registered broker, including this one, by id.
     pub members: Vec<Member>,
-    /// The number of the controller claim that this broker should attempt.
+    /// The election number with which this broker should try to claim the controller role.
     pub(super) claim_number: Option<u64>,
     /// The live controller, if this broker cannot be in its cluster.
     pub(super) rejected_by: Option<Member>,

@@ -1,4 +1,5 @@
-//! A broker's membership in the cluster: startup, ownership of areas, and topic changes.
+//! A broker's membership in the cluster: startup, ownership of state, and topic changes. Brokers
+//! share a directory tree, the volume, whose files are divided into areas with one owner each.
 //!
 //! [`ClusterNode`] is a handle. It sends file operations to an I/O task over a bounded channel, so
 //! callers on async workers never block on the volume. Readers get immutable snapshots
@@ -6,8 +7,8 @@
 //!
 //! One broker is the controller. Only the controller changes topics and writes `assignment.json`,
 //! which lists the owner of each area. The other brokers follow that file, and elect a new
-//! controller when its heartbeat stops. A single broker is its own controller. Safety depends on
-//! claims (owner epochs), never on heartbeats or clocks.
+//! controller when its heartbeat stops. A single broker is its own controller. Safety never depends
+//! on heartbeats or clocks: a new owner claims its area with a higher epoch, fencing the old one.
 //!
 //! With [`NodeConfig::assigned`], a broker follows an externally written assignment and takes no
 //! part in elections.

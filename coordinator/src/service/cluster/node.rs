@@ -1,5 +1,6 @@
-//! The broker's main I/O task. It runs the controller while this broker has that role, and reads
-//! and writes partition files, one operation at a time.
+//! The broker's main I/O task, which executes the commands of `ClusterNode` one at a time. It runs
+//! the controller while this broker has that role, and reads and writes partition snapshots.
+//! Heartbeats and failure detection run separately, in the watcher task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,10 +35,12 @@ pub(super) enum Command {
     Topic(TopicChange, Reply<Result<Arc<Topic>, TopicError>>),
     Delete(Uuid, Reply<Result<(), TopicError>>),
     Finalize(Levels, Reply<Result<(), NodeError>>),
+    /// A broker ID, or an empty string for the cluster-wide defaults, and the new configs.
     AlterBroker(String, Configs, Reply<Result<(), NodeError>>),
     Security(Change, Reply<Result<(), NodeError>>),
     ReadPartition(LogId, Reply<Result<PartitionContent, NodeError>>),
     WritePartition(LogId, Box<PartitionFile>, Reply<Result<(), NodeError>>),
+    /// The file's path, and what is wrong with it.
     ReportCorrupt(String, String, Reply<()>),
     Drain(Reply<Result<(), NodeError>>),
     Stop(Reply<Result<(), NodeError>>),
@@ -48,6 +51,7 @@ pub(super) enum Command {
 pub(super) enum TopicChange {
     Create(NewTopic),
     AlterConfigs(Uuid, BTreeMap<String, String>),
+    /// The topic ID and the new total partition count.
     AddPartitions(Uuid, u32),
 }
 
@@ -66,14 +70,15 @@ enum PendingResponse {
 #[derive(Debug)]
 pub(super) struct Node {
     shared: Shared,
-    /// The claim of the broker's own area.
+    /// Ownership of this broker's own files. It becomes stale if a newer process has this broker
+    /// ID.
     claim: Arc<Claim>,
     /// `None` in a follower.
     controller: Option<Controller>,
     partitions: PartitionStore,
     roster: watch::Receiver<Roster>,
     watcher_commands: mpsc::UnboundedSender<WatcherCommand>,
-    /// The last controller claim that was tried.
+    /// The last election number with which this broker tried to claim the controller role.
     last_claim: u64,
 }
 
@@ -331,6 +336,7 @@ impl Node {
                 let outcome = self.announce(Health::Draining).await;
                 respond(reply, outcome.map_err(NodeError::from));
             }
+            // Handled by `run_batch`.
             Command::Stop(_) => {}
         }
         None
@@ -388,7 +394,7 @@ impl Node {
         }
     }
 
-    /// Releases this broker's areas, so that its next process can start without waiting.
+    /// Records a clean shutdown, so that this broker's next process can start without waiting.
     pub(super) async fn stop(&mut self) -> Result<(), OwnedError> {
         let released = self.announce(Health::Dead).await;
         let (reply, stopped) = oneshot::channel();

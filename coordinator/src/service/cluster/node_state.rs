@@ -1,4 +1,6 @@
-//! This process's status in the cluster. The node's tasks write it, and its handles read it.
+//! This process's status in the cluster: whether it is fenced or the controller, whether its
+//! metadata is current, and whether its writes fail. The I/O tasks update it, so that requests and
+//! health checks can read it without I/O.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -51,6 +53,7 @@ pub(super) struct NodeState {
     lease_ms: AtomicU64,
     /// This process is the controller, or is claiming the role.
     is_controller: AtomicBool,
+    /// The key for inter-broker authentication.
     secret: Mutex<Option<Secret>>,
     pub(super) security: RwLock<Arc<SecurityView>>,
 }

@@ -1,4 +1,6 @@
-//! The I/O task that reads the owner of an area. It does nothing else, so no write can delay it.
+//! The I/O task that reads which process owns an area (a set of files with one writer). Requests
+//! use it to confirm that this broker has not been replaced as leader or coordinator. The task does
+//! nothing else, so no write can delay it.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +24,7 @@ impl OwnerReader {
         let task = async move {
             let mut taken = Vec::new();
             while queue.recv_many(&mut taken, 1024).await > 0 {
+                // Requests for the same area share one read.
                 let mut waiting: BTreeMap<Area, Vec<_>> = BTreeMap::new();
                 for (area, reply) in taken.drain(..) {
                     waiting.entry(area).or_default().push(reply);

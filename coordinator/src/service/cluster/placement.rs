@@ -1,7 +1,8 @@
 //! Computes the next assignment from the previous one, as a pure function.
 //!
-//! [`balance`] places slots and shards, and the owner of a shard leads its partitions. Every change
-//! of owner increments the epoch, and no epoch ever decreases.
+//! [`balance`] picks an owner for each slot (a hash bucket of group IDs or transactional IDs) and
+//! each shard (a journal that partitions share). A slot's owner coordinates its IDs, and a shard's
+//! owner leads its partitions. Every change of owner increments the epoch, which never decreases.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ pub(super) struct Inputs<'a> {
     pub(super) controller: BrokerId,
     /// The registered brokers. Any other is dead.
     pub(super) members: &'a [Member],
-    /// Whether the volume is shared.
+    /// Whether the cluster has ever had several brokers at once.
     pub(super) is_shared: bool,
     /// Whether to rebalance, which may move any number of slots but only one shard.
     pub(super) balance: bool,
@@ -99,6 +100,7 @@ fn brokers(old: &[BrokerEntry], inputs: &Inputs<'_>, at: &str) -> Vec<BrokerEntr
         let mut entry = entry.clone();
         let member = inputs.members.iter().find(|member| member.id == entry.id);
         if member.is_none_or(|member| member.health.is_some()) {
+            // The next loop overwrites this for live members.
             entry.health = Health::Dead;
         }
         brokers.insert(entry.id, entry);
@@ -122,8 +124,8 @@ fn brokers(old: &[BrokerEntry], inputs: &Inputs<'_>, at: &str) -> Vec<BrokerEntr
     brokers.into_values().collect()
 }
 
-/// Builds the entries for `owners`. If no broker is alive, an area keeps its last owner and a new
-/// area goes to `controller`.
+/// Builds the slot or shard entries for `owners`. If no broker is alive, an entry keeps its last
+/// owner and a new one goes to `controller`.
 fn next_slots(
     old: &[SlotEntry],
     owners: &[Option<BrokerId>],

@@ -1,4 +1,5 @@
-//! Reconciles a volume with a remote store after either was lost or restored to an earlier state.
+//! Offline disaster recovery: reconciles the volume (the files with topics, offsets and transaction
+//! state) with a remote record store, after either was lost or restored to an earlier state.
 //!
 //! The store cannot be rolled back, so its contents take precedence. Every step can be repeated.
 
@@ -53,7 +54,7 @@ struct StoredLog {
 pub struct StoreContents {
     logs: BTreeMap<LogId, StoredLog>,
     shard_epochs: BTreeMap<ShardId, u32>,
-    /// The highest local value among the producer ids of each broker.
+    /// For each broker, the highest position in its producer ID range that the store contains.
     ids: BTreeMap<BrokerId, i64>,
     /// The highest epoch and transaction number of each transactional producer.
     sessions: BTreeMap<i64, (i16, u64)>,
@@ -62,7 +63,7 @@ pub struct StoreContents {
 }
 
 impl StoreContents {
-    /// Adds a shard that an owner with this assignment epoch can claim.
+    /// Adds a shard (a set of logs with one owner), and an epoch high enough to take it over.
     pub fn add_shard(&mut self, shard: ShardId, epoch: u32) {
         self.shard_epochs.insert(shard, epoch);
     }
@@ -81,6 +82,7 @@ impl StoreContents {
 
     /// Adds the producer of a batch. A transactional batch has `txn_seq`: its marker's, or 0.
     pub fn add_batch(&mut self, id: ProducerId, epoch: ProducerEpoch, txn_seq: Option<u64>) {
+        // Broker n issues the IDs from (n + 1) * LOCAL_MAX upward.
         if let Ok(broker @ 0..=BROKER_ID_MAX) = i32::try_from(id.0 / LOCAL_MAX - 1) {
             let highest = self.ids.entry(BrokerId(broker)).or_default();
             *highest = (id.0 % LOCAL_MAX).max(*highest);
@@ -107,6 +109,7 @@ impl StoreContents {
             entry.state,
             TxnState::PrepareCommit | TxnState::PrepareAbort
         );
+        // `owed` holds the markers that other brokers have not confirmed yet.
         let will_write_marker =
             (is_decided || !entry.owed.is_empty()) && entry.txn_seq <= txn_seq + 1;
         (self.open.contains(&entry.pid) && !will_write_marker)
@@ -122,6 +125,7 @@ impl StoreContents {
     /// The topics that `known` lacks, or has with fewer partitions.
     fn missing_topics(&self, known: &TopicIndex) -> Vec<Topic> {
         let (mut all, mut missing) = (known.clone(), BTreeMap::new());
+        // In reverse, so that each topic's highest partition comes first.
         for (id, log) in self.logs.iter().rev() {
             let old = all.by_id(id.topic).map(|it| (**it).clone());
             if all.is_deleted(id.topic) || old.iter().any(|it| it.partitions() > id.partition) {
@@ -141,6 +145,7 @@ impl StoreContents {
 
 /// A recovered topic, still without partitions. Its configs are unknown, so retention is off.
 fn recovered_topic(topics: &TopicIndex, id: Uuid, name: &str) -> Topic {
+    // If the name is taken, append the ID, and truncate to stay within Kafka's 249 characters.
     let name = match topic_limits::check_new(topics, name, 1) {
         Ok(()) => name.to_owned(),
         Err(_) => format!("{name:.200}-{}", id.simple()),
@@ -222,6 +227,8 @@ impl Recovery<'_> {
         self.report.push(RecoveryNote { kind, name, what });
     }
 
+    /// Resets snapshots and offsets that are ahead of the store, and forgets the transactional IDs
+    /// that conflict with it.
     async fn as_broker(&mut self, node: &ClusterNode) -> Outcome {
         if let Some(name) = self.topics.damaged().next() {
             return Err(format!("the files of topic {name} are corrupt; repair them first").into());
@@ -306,6 +313,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
+    /// Drops the uncommitted offsets of the `forgotten` producers, and rewinds every group.
     async fn groups(&mut self, node: &ClusterNode, forgotten: &BTreeSet<i64>) -> Outcome {
         let files = node.group_files();
         for (slot, epoch) in node.group_slots() {
@@ -365,6 +373,7 @@ impl Recovery<'_> {
         moved
     }
 
+    /// Moves each broker's next producer ID past those in the store.
     async fn producer_ids(&mut self) -> Outcome {
         for (&broker, &highest) in &self.store.ids {
             let claim = self.owned.claim_next(Area::Broker(broker), broker, None);

@@ -1,7 +1,8 @@
-//! Broker registration and heartbeat, and the startup check for a duplicate broker ID.
+//! Broker registration and heartbeat, and the startup check for a duplicate broker ID. Each broker
+//! has a registration file on the shared volume, and a heartbeat increments a counter in it.
 //!
-//! Safety does not depend on any of this, only on owner epochs. The check keeps an operator from
-//! accidentally starting a broker that fences a running one.
+//! Safety does not depend on any of this: a new process claims the broker's files with a higher
+//! epoch, which fences the old one. The check keeps an operator from doing that by accident.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,11 +1,12 @@
-//! ACLs and SCRAM credentials on the volume. The controller writes them. Every broker, including
-//! the controller, loads them through its watcher, so the in-memory copy has a single source.
+//! The files with ACLs and SCRAM credentials. The controller writes them. Every broker, including
+//! the controller, polls them from its heartbeat task, so the in-memory copy has a single source.
 //!
 //! A file that cannot be read never counts as empty. `cluster.json` lists the files that have been
 //! written, so that a lost one is noticed.
 //!
-//! A third file holds the *decoy*, from which the SCRAM challenges of unknown users are derived. It
-//! is written once, and is replaced if it is lost or corrupt.
+//! A third file holds a decoy credential, from which the SCRAM challenges of unknown users are
+//! derived, so that a client cannot discover which users exist. It is written once, and is replaced
+//! if it is lost or corrupt.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -214,7 +215,7 @@ impl ChangeDetector {
     }
 }
 
-/// The watcher's change detection for the security files.
+/// Reloads the security files when they change.
 #[derive(Debug)]
 pub(super) struct SecurityFollower {
     acls: ChangeDetector,

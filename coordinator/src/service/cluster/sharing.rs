@@ -1,5 +1,5 @@
-//! The controller's work on a shared volume: admitting brokers, rebalancing, and publishing topic
-//! metadata in the assignment.
+//! The controller's extra work when several brokers share a data directory (the volume): admitting
+//! brokers, rebalancing leaders and coordinators, and publishing topic metadata to the followers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +68,7 @@ impl Controller {
         }
     }
 
+    /// Whether the volume has ever had several brokers at once.
     pub(super) fn is_shared(&self) -> bool {
         self.cluster.version >= SHARED_VERSION
     }
@@ -106,6 +107,7 @@ impl Controller {
         Ok(())
     }
 
+    /// The topics and settings to embed in the assignment, so that followers read only that file.
     pub(super) fn catalog(&self) -> Catalog {
         let dirs = self.files.dirs.suffixed();
         let topics = self.topics.iter().map(|topic| CatalogTopic {

@@ -80,7 +80,7 @@ pub(super) fn check_configs(configs: &BTreeMap<String, String>) -> Result<(), To
     Ok(())
 }
 
-/// Checks that a topic with `asked` partitions fits in a cluster that has `have` others.
+/// Checks that a topic with `requested` partitions fits in a cluster that has `existing` others.
 fn check_partitions(existing: usize, requested: u32) -> Result<(), TopicError> {
     if !(1..=TOPIC_PARTITIONS_MAX).contains(&requested) {
         let max = TOPIC_PARTITIONS_MAX;

@@ -1,5 +1,7 @@
-//! The I/O task that writes this broker's heartbeat, watches the other brokers, and follows the
-//! assignment. It waits for no other work, so slow snapshot writes cannot make a broker look dead.
+//! The I/O task that writes this broker's heartbeat to the shared volume, and polls the other
+//! brokers' heartbeats and the controller's `assignment.json`. It publishes the members and the
+//! cluster view. It waits for no other work, so slow snapshot writes cannot make a broker look
+//! dead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,9 +33,13 @@ const HEAD_LEN: usize = 96;
 /// A command to the watcher. Queued refreshes are bounded by the requests that the broker admits.
 #[derive(Debug)]
 pub(super) enum WatcherCommand {
+    /// Poll now, and reply whether the view is up to date.
     Refresh(oneshot::Sender<bool>),
+    /// Load the ACLs and credentials, and poll them from now on.
     FollowSecurity(oneshot::Sender<Result<(), String>>),
+    /// Publish the address at which other brokers can connect.
     Peer(String),
+    /// Publish that this broker is about to stop.
     Drain,
     Stop(oneshot::Sender<Result<(), OwnedError>>),
 }
@@ -66,6 +72,7 @@ pub(super) struct Watcher {
     is_idle: bool,
     /// The beginning of the last assignment that was read, and whether the view includes it.
     head: (Bytes, bool),
+    /// Since when the assignment file has appeared empty.
     empty_since: Option<Duration>,
     /// The controller epoch under which the secret was read.
     secret_epoch: Option<u64>,
@@ -207,6 +214,7 @@ impl Watcher {
                 tracing::debug!(%error, "failed to read the cluster assignment");
                 false
             });
+        // Trust the view only until the others could declare this broker dead.
         let state = &self.shared.state;
         match (is_clustered, is_current) {
             (false, _) => state.set_lease(None),
@@ -271,6 +279,7 @@ impl Watcher {
         }
     }
 
+    /// Advances the election, and publishes its result with the current members.
     fn publish(
         &mut self,
         membership: &Membership,
@@ -363,7 +372,7 @@ impl Watcher {
                 None => file.controller == files.broker,
             },
             Err(error) => {
-                // Safety depends on claims, so the broker keeps serving with its last view.
+                // A replaced owner's writes are fenced, so serving with the last view is safe.
                 files
                     .report_corrupt(&path, error.to_string(), Some(bytes))
                     .await;

@@ -1,4 +1,6 @@
-//! The in-memory table of fences, checked for every data batch that has a producer ID.
+//! The minimum epochs of fenced producers, in memory. Every data batch with a producer ID is
+//! checked against them, so a zombie is rejected even by partitions that have not seen its new
+//! epoch.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! The I/O task that writes this broker's fence file and reads those of the other brokers.
+//! The I/O task that shares producer fences (the minimum accepted epoch of a producer ID) between
+//! brokers. It writes this broker's file, and merges all brokers' files into the [`FenceTable`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -146,7 +147,7 @@ impl Worker {
         outcome
     }
 
-    /// Drops expired fences and returns whether there were any. Queries `uses` only for producers
+    /// Drops expired fences and returns whether there were any. Queries `usage` only for producers
     /// whose last recorded use is older than the expiration time.
     fn expire(&self, own: &mut FencesFile, uses: &dyn LastUse) -> bool {
         let now_ms = self.clock.wall_ms();

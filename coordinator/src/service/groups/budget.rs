@@ -66,7 +66,7 @@ impl Groups {
         }
     }
 
-    /// Whether `grows` more bytes fit in the member budget. Concurrent requests may overshoot it.
+    /// Whether `added_bytes` fit in the member budget. Concurrent requests may overshoot it.
     pub(super) fn fits_member_budget(&self, grows: usize) -> bool {
         grows <= self.member_budget_left()
     }

@@ -1,4 +1,5 @@
-//! One group in memory: its state machines and its pending requests.
+//! One group in memory: its membership, its offsets, and its requests that await a response. The
+//! offsets and the membership are stored in one file, whose changes `offsets.book` tracks.
 //!
 //! A cell's lock is held for one decision, never across an await or a write. The lock order is: map
 //! of cells, cell, deadline queue.
@@ -44,16 +45,18 @@ pub struct CellState {
     parked: BTreeMap<Token, Parked>,
     /// The deadline under which the group is queued, in monotonic milliseconds.
     pub(super) queued: Option<u64>,
-    /// The deadline for members from before the takeover to rejoin, in monotonic milliseconds.
+    /// The deadline for the previous coordinator's members to rejoin, in monotonic milliseconds.
     rejoin_deadline: Option<u64>,
     /// The cell is no longer in the map: look the group up again.
     pub(super) unloaded: bool,
-    /// The slot was lost, so the cell is being removed from the map regardless of I/O in flight.
+    /// Another process now coordinates the group, so the cell is being removed from the map
+    /// regardless of I/O in flight.
     pub(super) abandoned: bool,
     /// Bytes that this group has charged to the budget for members.
     pub(super) counted_bytes: usize,
     /// Bytes that this group has charged to the budget for offsets.
     pub(super) counted_offsets: usize,
+    /// When recent transactions added offsets to this group and ended, for the admin API.
     pub(super) traces: Traces,
 }
 
@@ -127,7 +130,7 @@ impl CellState {
         }
     }
 
-    /// The durable state, if it is a consumer group.
+    /// The stored members and assignments, if this is a consumer group (KIP-848).
     pub(super) fn durable_roster(&self) -> Option<&Arc<Roster>> {
         self.consumer.as_ref()?;
         self.offsets.book.durable().roster.as_ref()
@@ -161,7 +164,7 @@ impl CellState {
         self.rejoin_deadline = had_members.then(|| now.mono_ms.saturating_add(REJOIN_WAIT_MS));
     }
 
-    /// Stops waiting for members from before the takeover once their deadline has passed.
+    /// Stops waiting for the previous coordinator's members once their deadline has passed.
     pub(super) fn expire_rejoin_wait(&mut self, now: Now) {
         self.rejoin_deadline = self.rejoin_deadline.filter(|until| now.mono_ms < *until);
     }
@@ -189,6 +192,7 @@ impl CellState {
         }
         let (members, book) = (membership(self), &mut self.offsets.book);
         if self.classic.state() == ClassicState::Stable {
+            // Store that the group exists, even if it has no offsets.
             book.begin(&members);
         }
         book.note_membership(&members);
@@ -232,7 +236,7 @@ impl CellState {
         wait
     }
 
-    /// Sends the state machine's responses and logs its events.
+    /// Sends the state machine's responses (`answers`) and logs its events (`facts`).
     pub(super) fn apply_effects(&mut self, group: &str, effects: Effects) {
         for response in effects.answers {
             self.respond(response);
@@ -270,6 +274,7 @@ impl CellState {
     }
 }
 
+/// Logs a response that has no pending request. Returns false: it was not delivered.
 fn unexpected(token: Token, of_another_kind: bool) -> bool {
     tracing::error!(
         token = token.0,

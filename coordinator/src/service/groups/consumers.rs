@@ -50,6 +50,7 @@ impl Groups {
         request: &Heartbeat,
     ) -> Result<(HeartbeatReply, Pending), ConsumerError> {
         self.admit(group)?;
+        // Epoch 0 is a join. An unknown group may also exist in a file whose ID could not be read.
         let create = request.epoch == 0 || self.shared.slots.may_have_unidentified_file(group);
         let decided = self.decide(group, create, |state, now| {
             self.with_context(group, state, now, |state, ctx| {
@@ -62,7 +63,7 @@ impl Groups {
         decided.unwrap_or(Err(GroupError::GroupIdNotFound.into()))
     }
 
-    /// The topics that `matches` accepts, for [`Heartbeat::resolved`]. It takes no lock.
+    /// Resolves a regex subscription to the topics that `matches` accepts. It takes no lock.
     pub fn resolve(&self, regex: Arc<str>, matches: impl Fn(&str) -> bool) -> Resolved {
         let view = self.shared.routing.cluster();
         let topics = view.iter().flat_map(|it| it.topics.iter());
@@ -74,7 +75,8 @@ impl Groups {
         }
     }
 
-    /// The durable state of a consumer group. `None` for a missing or classic group.
+    /// The stored members and assignments of a consumer group. `None` for a missing or classic
+    /// group.
     ///
     /// # Errors
     /// As [`Groups::describe`].
@@ -126,7 +128,7 @@ impl Groups {
             ctx.timing = config.timing_of(own);
         }
         let reply = decide(state, &mut ctx);
-        // If that fails now, the next decision or retention check tries again.
+        // If the write cannot be prepared now, the next decision or retention check retries it.
         state.store_roster().map(drop).unwrap_or_default();
         let (classic, mut effects) = (&self.shared.config.classic, Effects::default());
         let consumer = state.consumer.as_ref();
@@ -134,6 +136,7 @@ impl Groups {
             (state.classic, effects) = ClassicGroup::resume(generation, classic, now);
             state.consumer = None;
         }
+        // `facts` are the events to log. The decision's come before those of the conversion.
         effects.facts.splice(..0, ctx.events);
         (reply, effects)
     }

@@ -1,4 +1,4 @@
-//! One task for the deadlines of all groups.
+//! One task for the session and rebalance timeouts of all groups, so a heartbeat needs no timer.
 //!
 //! A group has at most one queue entry: its earliest deadline since it last fired. If the deadline
 //! has moved later by then, the group is queued again.

@@ -1,4 +1,5 @@
-//! The interface through which the offset service accesses group files.
+//! The storage interface of the group coordinator. Each group has one file, with its offsets and
+//! members. Group IDs hash to slots, and only a slot's owner may access the files of its groups.
 
 use std::fmt::Debug;
 
@@ -25,7 +26,7 @@ pub enum GroupFileError {
     MaybeApplied(String),
 }
 
-/// A group file that was listed, or is recorded as written.
+/// A group file, found in the directory or in its slot's record of written files.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FoundGroup {
     /// The file name gives this group ID.
@@ -53,8 +54,8 @@ impl FoundGroup {
 /// Group files on the volume. Await its futures only in I/O tasks. Operations on different groups
 /// may run concurrently; operations on one group may not.
 pub trait GroupFiles: Send + Sync + Debug + 'static {
-    /// Claims a slot at `epoch`, which permits reading and replacing its files. Returns the files
-    /// recorded as written there.
+    /// Takes ownership of a slot at `epoch`, which fences earlier owners. Returns the files that
+    /// they recorded as written.
     fn claim(
         &self,
         slot: u32,
@@ -62,7 +63,7 @@ pub trait GroupFiles: Send + Sync + Debug + 'static {
     ) -> BoxFuture<'_, Result<Vec<FoundGroup>, GroupFileError>>;
     /// Lists the files of all slots. The list is complete for slots claimed before this call.
     fn list(&self) -> BoxFuture<'_, Result<Vec<FoundGroup>, GroupFileError>>;
-    /// The group that a hashed name stands for; `None` if there is no such file.
+    /// Reads the group ID from a file with a hashed name; `None` if there is no such file.
     fn identify<'a>(
         &'a self,
         slot: u32,

@@ -95,7 +95,7 @@ impl Housekeeper {
         });
     }
 
-    /// The retention check: expires offsets and unloads vacant groups.
+    /// The retention check: expires offsets, and unloads groups without members or offsets.
     fn check_retention(&self) {
         let config = self.groups.config().offsets.clone();
         let topics = Arc::clone(&self.view.borrow().topics);
@@ -111,6 +111,7 @@ impl Housekeeper {
             log_deferred(purged.err());
             state.store_members();
             expire(state, now_ms, config.retention_ms);
+            // Transaction outcomes are kept to reject late commits, until the producer ID expires.
             let before_ms = now_ms.saturating_sub(config.producer_id_expiration_ms);
             state.offsets.book.forget_decisions(before_ms);
             if state.is_vacant() {
@@ -124,6 +125,8 @@ impl Housekeeper {
         }
     }
 
+    /// Calls `visit` with each group's ID, its locked state and the wall-clock time in ms. Then
+    /// queues a write of any change that `visit` made to the offsets (`offsets.book`).
     fn for_each_group(&self, mut visit: impl FnMut(&Arc<str>, &mut CellState, i64)) {
         let now = self.groups.now();
         for cell in self.groups.cells() {
@@ -141,6 +144,8 @@ impl Housekeeper {
     }
 }
 
+/// Removes a group's expired offsets. As in Kafka (KIP-211), the rule depends on its state:
+/// `Simple` is a group that never had members, and nothing expires while it is `Changing`.
 fn expire(state: &mut CellState, now_ms: i64, period_ms: i64) {
     let known = state.classic.knows_subscriptions();
     let topics = state.offsets.book.ahead().committed().keys();

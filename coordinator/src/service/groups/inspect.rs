@@ -27,8 +27,8 @@ impl Groups {
     /// Lists all groups in ID order, except those whose file is unreadable.
     ///
     /// # Errors
-    /// [`GroupError::CoordinatorLoading`] while the list would be incomplete: until every slot is
-    /// taken over and a read of every group's file has been attempted.
+    /// [`GroupError::CoordinatorLoading`] while the list would be incomplete: until this broker has
+    /// found all the groups assigned to it, and has tried to read each one's file.
     pub fn list(&self) -> Result<Vec<ListedGroup>, GroupError> {
         self.check_running()?;
         if self.shared.slots.loading() > 0 {
@@ -58,7 +58,7 @@ impl Groups {
         Ok(listed)
     }
 
-    /// When a transaction staged offsets in this group and when it ended, if this broker saw it.
+    /// When a transaction added offsets to this group and when it ended, if this broker saw it.
     pub fn trace(&self, group: &str, pid: i64, txn_seq: u64, is_active: bool) -> Option<Trace> {
         let cell = self.cell(group)?;
         cell.lock().traces.get(ProducerId(pid), txn_seq, is_active)
@@ -66,7 +66,8 @@ impl Groups {
 }
 
 impl Offsets {
-    /// A group's durable offsets, including staged ones. `None` if the group does not exist.
+    /// A group's durable offsets, including those of open transactions. `None` if the group does
+    /// not exist.
     ///
     /// # Errors
     /// As [`Offsets::fetch`].

@@ -1,9 +1,9 @@
-//! Takes over group slots and discovers their groups.
+//! Loads and unloads groups as this broker gains and loses slots (hash buckets of group IDs).
 //!
-//! Slots are claimed concurrently. Each claim reports the files recorded as written in its area,
-//! and one directory listing, which is fresh because it follows the claims, adds the rest. Each
-//! group becomes a cell whose file the writers read. Until then, requests for that group alone get
-//! a retriable error.
+//! Slots are claimed concurrently. A claim fences the previous owner, and returns the files that
+//! are recorded as written in the slot. One directory listing, which is fresh because it follows
+//! the claims, adds the rest. Each group gets an in-memory cell, and the writer tasks read its
+//! file. Until then, requests for that group alone get a retriable error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,7 +47,8 @@ type Claimed = Arc<Mutex<BTreeMap<u32, Result<Vec<FoundGroup>, GroupFileError>>>
 type Held = BTreeMap<u32, BTreeSet<FoundGroup>>;
 
 impl Loader {
-    /// Follows `assigned` until its sender is dropped. The slots in `own` are already `Loading`.
+    /// Follows `assigned` until its sender is dropped. The slots in `current` are already
+    /// `Loading`.
     pub(super) async fn run(self, mut own: Assigned, mut assigned: watch::Receiver<Assigned>) {
         let (mut waiting, mut held) = (own.clone(), Held::new());
         let mut identify_backoff = RETRY_BACKOFF;
@@ -102,7 +103,7 @@ impl Loader {
         }
     }
 
-    /// Claims the waiting slots, and gives up any that another process owns.
+    /// Claims the `unclaimed` slots, and gives up any that another process owns.
     async fn claim(&self, waiting: &mut BTreeMap<u32, OwnerEpoch>, held: &mut Held) {
         for (slot, outcome) in self.claim_all(waiting).await {
             match outcome {
@@ -123,7 +124,7 @@ impl Loader {
         }
     }
 
-    /// Discovers the groups of claimed slots. A slot stays in `held` only if it needs a retry.
+    /// Discovers the groups of claimed slots. A slot stays in `loading` only if it needs a retry.
     async fn discover_groups(&self, held: &mut Held) {
         if held.is_empty() {
             return;

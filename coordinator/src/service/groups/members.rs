@@ -1,4 +1,6 @@
-//! The classic group APIs: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and DescribeGroups.
+//! The classic group APIs: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and DescribeGroups. Classic
+//! members may also belong to a consumer group (KIP-848), so their requests go to the state machine
+//! of the group's current type.
 
 use std::sync::Arc;
 
@@ -11,7 +13,7 @@ use crate::machine::group::classic::{
 };
 
 impl Groups {
-    /// JoinGroup.
+    /// Handles JoinGroup. The response may be delayed (`Parked`) until the other members join.
     pub fn join(&self, group: &str, join: Join) -> Reply<JoinReply> {
         let config = &self.shared.config.classic;
         let member_id = Arc::clone(&join.member_id);
@@ -30,6 +32,8 @@ impl Groups {
         if let Err(error) = self.admit(group) {
             return reject(error);
         }
+        // A new member creates its group. An unknown group may also exist in a file whose ID could
+        // not be read.
         let create = member_id.is_empty() || self.shared.slots.may_have_unidentified_file(group);
         let decided = self.decide(group, create, |state, now| {
             if let Err(error) = state.offsets.check() {
@@ -160,6 +164,7 @@ impl Groups {
         let cell = self.cell(group)?;
         let mut state = cell.lock();
         state.classic.empty_since()?;
+        // The latest change to the group's file, unless its write has already finished.
         let change = state.offsets.book.unchanged().ok();
         let change = change.filter(|change| !state.offsets.book.is_concluded(*change))?;
         state.offsets.pending(Ok(change)).ok()

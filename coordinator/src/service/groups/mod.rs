@@ -1,7 +1,8 @@
 //! The group coordinator: admits requests, holds pending ones, and runs deadlines.
 //!
-//! The state machines in `machine::group` make the decisions. Each group is a *cell*: its in-memory
-//! state under one lock. A pending request is a oneshot channel in that cell. One task runs the
+//! Group IDs hash to slots, and a broker coordinates the groups in the slots that it owns. The
+//! state machines in `machine::group` make the decisions. Each group's in-memory state is under one
+//! lock, in a [`GroupCell`]. A pending request is a oneshot channel in that cell. One task runs the
 //! deadlines of all groups.
 
 mod budget;
@@ -252,7 +253,7 @@ impl Groups {
             let is_blank = create && state.is_missing();
             drop(state);
             if is_blank {
-                // The request left the group blank, so drop the cell created for it.
+                // The request did not create the group after all, so drop its cell.
                 self.unload_if_missing(group);
             }
             return Ok(Some(reply));
@@ -275,8 +276,8 @@ impl Groups {
         }
     }
 
-    /// Unloads an idle group and returns whether it did. A vacant group that still records
-    /// transaction decisions keeps its cell; only its membership is reset.
+    /// Unloads a group without members or offsets, and returns whether it did. If the group still
+    /// records transaction decisions, it keeps its cell and only its membership is reset.
     pub fn forget(&self, group: &str) -> bool {
         let idle = |state: &CellState| {
             let idle = state.is_idle();

@@ -1,4 +1,5 @@
-//! The offset service: starts its background tasks and tracks the slots that it owns.
+//! Starts the tasks that load, write and expire committed offsets. Group IDs hash to slots, as they
+//! hash to `__consumer_offsets` partitions in Kafka, and the tasks serve this broker's slots.
 
 use std::sync::Arc;
 
@@ -117,7 +118,7 @@ impl Offsets {
         assigned.send_if_modified(|held| std::mem::replace(held, next) != *held);
     }
 
-    /// The group's slot and its owner epoch, if this broker holds that slot.
+    /// The group's slot and the epoch at which this broker took it over, if it still owns it.
     pub fn held_slot(&self, group: &str) -> Option<(u32, OwnerEpoch)> {
         let groups = &self.shared.groups;
         let Route::Here { slot, .. } = groups.route(group) else {

@@ -1,4 +1,7 @@
-//! A group's offsets, the state of its file, and the requests that wait for a durable write.
+//! A group's offsets, the state of its file, and the requests that wait for a durable write. Writer
+//! tasks take the next file operation from here, and report its outcome through the `on_*` methods.
+//!
+//! The `planted` branches are deliberate bugs, which only tests enable.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -50,6 +53,7 @@ enum Waiter {
 }
 
 impl Waiter {
+    /// Sends the response. Returns false if the caller is gone.
     fn complete(self, outcome: Result<(), GroupError>) -> bool {
         match self {
             Self::Change(sender) => sender.send(outcome).is_ok(),
@@ -70,7 +74,7 @@ impl Waiter {
     reason = "each is true or not whatever the others are"
 )]
 pub struct OffsetState {
-    /// The offsets.
+    /// The durable offsets, and the numbered changes that are not written yet.
     pub book: OffsetBook,
     /// The file's other fields, which every write preserves.
     kept: PreservedFields,
@@ -81,7 +85,7 @@ pub struct OffsetState {
     failures: u32,
     /// The file is known to exist.
     file_exists: bool,
-    /// The file's removal is scheduled or in flight. The cell must stay until it is done.
+    /// The file's removal is scheduled or in flight. The group must stay loaded until it is done.
     pub(super) removing: bool,
     /// The group is in the write queue, held by a writer, or waiting for a retry.
     queued: bool,
@@ -92,7 +96,7 @@ pub struct OffsetState {
 pub(super) enum Work {
     /// Read the file.
     Read,
-    /// Write the image.
+    /// Write this snapshot of the group.
     Write(Image, PreservedFields),
     /// Remove the file of a deleted group.
     Remove,
@@ -111,7 +115,7 @@ impl OffsetState {
     }
 
     /// Whether the group has no stored state and no change in flight. A writer that has just
-    /// written its deletion may still hold the cell, but has no more work for it.
+    /// written its deletion may still hold the group, but has no more work for it.
     pub fn is_blank(&self) -> bool {
         self.book.is_blank() && self.waiting.is_empty()
     }
@@ -247,7 +251,7 @@ impl OffsetState {
         self.removing = is_deleted && self.file_exists && self.kept.extra.is_empty();
     }
 
-    /// Records a removal attempt. If it failed, the file stays until the slot's next takeover.
+    /// Records a removal attempt. If it failed, the file stays until a coordinator next loads it.
     pub(super) fn removed(&mut self) {
         self.removing = false;
         self.file_exists = false;

@@ -1,7 +1,8 @@
 //! The offsets of the groups that this broker coordinates.
 //!
-//! A change is validated and prepared under its group's lock, which fixes its order. It is
-//! acknowledged, and visible to OffsetFetch, only once the group's file is durable (INV-G2).
+//! A change is validated and added to `offsets.book` under its group's lock, which fixes its order.
+//! It is acknowledged, and visible to OffsetFetch, only once the group's file is durable (INV-G2).
+//! Transactional offsets are staged: stored, but not visible until their transaction commits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,6 +125,7 @@ impl Offsets {
         commit: OffsetCommit<'_>,
         has_epoch: bool,
     ) -> Result<Pending, ConsumerError> {
+        // A standalone consumer does not use group membership, and its commit may create the group.
         let simple = commit.generation < 0;
         let missing = commit.missing;
         let groups = &self.shared.groups;
@@ -295,6 +297,7 @@ impl Offsets {
             let membership = membership(state);
             match state.offsets.book.stage(txn, offsets, &membership) {
                 Ok(change) => {
+                    // Record the time of the transaction's first offsets, for the admin API.
                     if state.traces.open(txn.producer_id).is_none() {
                         state.traces.begin(txn.producer_id, (now.wall_ms, None));
                     }

@@ -12,7 +12,7 @@ use crate::service::metadata::view::ClusterView;
 pub enum Route {
     /// This broker.
     Here {
-        /// The group slot.
+        /// The hash bucket of the group ID. The controller assigns whole slots to brokers.
         slot: u32,
         /// The assignment epoch at which this broker received the slot.
         epoch: u32,
@@ -27,7 +27,7 @@ pub enum Route {
 pub trait GroupRouting: Send + Sync + Debug + 'static {
     /// Finds the coordinator of `group`.
     fn route(&self, group: &str) -> Route;
-    /// False while this broker is out of touch with its cluster.
+    /// False while this broker has lost contact with its cluster, so its routes may be stale.
     fn is_current(&self) -> bool {
         true
     }

@@ -1,4 +1,5 @@
-//! Tracks which group slots this process can serve.
+//! Tracks which slots (hash buckets of group IDs) this process has taken over, and at which epoch.
+//! That decides whether a group request is served, must be retried, or belongs to another broker.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,7 +50,7 @@ impl Slots {
         self.uses_files.store(true, Ordering::Relaxed);
     }
 
-    /// Sets a slot's phase. A lost slot stays lost until the next `begin`.
+    /// Sets a slot's phase. A lost slot stays lost until the next `begin_loading`.
     pub(super) fn set(&self, slot: u32, phase: Phase) {
         if phase == Phase::Ready {
             *self.may_have_unread.lock() = true;
@@ -101,7 +102,7 @@ impl Slots {
         self.io_in_flight.lock().subscribe()
     }
 
-    /// Waits for file I/O that began before this call. It must not continue under a new claim.
+    /// Waits for file I/O that began before this call. It must not continue after a new takeover.
     pub(super) async fn drain_io(&self) {
         let before = std::mem::take(&mut *self.io_in_flight.lock());
         before.closed().await;
@@ -138,7 +139,7 @@ impl Slots {
         !unidentified.is_empty() && file_names(group).any(|name| unidentified.contains_key(&name))
     }
 
-    /// The initial offset state for a group that has no cell.
+    /// The initial offset state for a group that is not in memory.
     pub(super) fn new_state(&self, group: &str) -> OffsetState {
         if self.may_have_unidentified_file(group) {
             OffsetState::unread()
@@ -148,6 +149,7 @@ impl Slots {
     }
 }
 
+/// Every name that the group's file may have.
 fn file_names(group: &str) -> impl Iterator<Item = String> {
     (0..=layout::OFFSETS_CASE_NAME).map(move |number| {
         let path = layout::offsets_path(group, number);

@@ -1,4 +1,5 @@
-//! Unloads the groups of slots that another process has taken over.
+//! Unloads groups when another process takes over their slot (hash bucket of group IDs), so that
+//! their clients look up the new coordinator.
 
 use super::slots::Phase;
 use super::{GroupCell, GroupError, Groups, Route};
@@ -7,7 +8,7 @@ impl Groups {
     /// Gives up a slot. Its groups are no longer served or listed, and their pending requests fail
     /// with `NOT_COORDINATOR (16)` (INV-G1).
     pub(super) fn unload_slot(&self, slot: u32) {
-        // Do this first, so that no request creates a cell after the scan below.
+        // Do this first, so that no request creates a group after the scan below.
         self.shared.slots.set(slot, Phase::Lost);
         for cell in self.cells() {
             let kept = matches!(self.route(cell.id()), Route::Here { slot: other, .. }
@@ -25,7 +26,7 @@ impl Groups {
         state.abandoned = true;
         drop(state);
         let (group, error) = (&**cell.id(), GroupError::NotCoordinator);
-        // The group may have a newer cell by now.
+        // The group may have been loaded again by now, and that copy must stay.
         let dropped = self.drop_cell(group, error, |state| {
             state.abandoned.then_some(()).ok_or(error)
         });

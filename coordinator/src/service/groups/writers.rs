@@ -1,4 +1,5 @@
-//! The I/O tasks that read and write group files.
+//! The I/O tasks that read and write group files, each of which holds a group's offsets and
+//! members.
 //!
 //! A group is queued at most once, so its file has one writer at a time. All changes prepared
 //! during a write share the next one. Different groups are written concurrently, by a pool of tasks
@@ -39,6 +40,7 @@ type Retry = (Duration, Arc<str>);
 #[derive(Debug)]
 pub(super) struct WriteQueue {
     groups: Mutex<VecDeque<Arc<GroupCell>>>,
+    /// One permit per queued group.
     ready: Semaphore,
     /// The number of writer tasks.
     writers: AtomicUsize,
@@ -132,7 +134,7 @@ enum IoOutcome {
     Finished,
     /// Failed; retry after a backoff.
     Retry,
-    /// Another process owns the slot.
+    /// Another process has taken over the group's slot (hash bucket), and so all groups in it.
     SlotLost,
 }
 

@@ -1,4 +1,5 @@
-//! The file operations that the marker queue service needs.
+//! The storage interface of the marker queues. A transaction coordinator writes an entry file to
+//! ask another broker to write markers. That broker acknowledges by renaming it to a done file.
 
 use std::fmt::Debug;
 
@@ -11,7 +12,7 @@ use crate::volume::format::MarkerQueueFile;
 /// Why a marker queue file could not be written, read, renamed or removed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QueueFileError {
-    /// Another process owns the slot of the transactional id.
+    /// Another process has become the coordinator of the transactional ID.
     #[error("another broker process owns the transaction slot")]
     Stale,
     /// An entry of another transaction has the same file name. The conflict has been reported.

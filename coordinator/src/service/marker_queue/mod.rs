@@ -1,9 +1,10 @@
-//! Marker queues: files that deliver transaction decisions to other brokers.
+//! Marker queues: directories on the shared volume that deliver transaction decisions to other
+//! brokers, in place of Kafka's WriteTxnMarkers requests.
 //!
 //! The coordinator writes an entry to the queue of each broker that has partitions or groups of a
 //! decided transaction. The receiver applies the entry and acknowledges it by renaming it to a
-//! *done file*. A missing file is never an acknowledgement. Only the owner of the transactional
-//! ID's slot creates and removes entries.
+//! *done file*. A missing file is never an acknowledgement. Only the transactional ID's coordinator
+//! creates and removes entries.
 //!
 //! A pool of I/O tasks accesses the files. All operations for one producer run on the same task.
 
@@ -30,7 +31,7 @@ pub use self::{ListedFile as Stray, QueueEntryStatus as Standing, ReceivedEntry 
 /// A file operation to run in an I/O task.
 type Work = Box<dyn FnOnce(Arc<dyn QueueFiles>) -> BoxFuture<'static, ()> + Send>;
 
-/// Number of I/O tasks (lanes) for per-producer operations. One extra task lists directories.
+/// Number of I/O tasks for per-producer operations. One extra task lists directories.
 const LANES: usize = 8;
 
 /// A shared handle to the marker queue service. Dropping the last clone ends its I/O tasks.
@@ -69,6 +70,7 @@ impl MarkerQueues {
         }
     }
 
+    /// The channel to a producer's task, or with `None` to the task that lists directories.
     fn lane(&self, producer: Option<ProducerId>) -> &mpsc::UnboundedSender<Work> {
         let of = |pid: ProducerId| usize::from(pid.0.to_le_bytes()[0]) % LANES;
         self.lanes[producer.map_or(LANES, of)].get_or_init(|| {

@@ -1,5 +1,6 @@
-//! The coordinator's side of marker queues: records acknowledgements, rewrites missing entries and
-//! removes obsolete files.
+//! The coordinator's side of marker queues, which ensures that other brokers eventually write every
+//! marker. It records acknowledgements (entries that the receiver renamed to done files), rewrites
+//! missing entries and removes obsolete files.
 
 use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{BrokerId, ProducerId};
@@ -12,7 +13,7 @@ use crate::service::txns::{PendingQueueFile, Txns};
 /// Why a transactional ID's pending markers could not be reconciled. The attempt is retried.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SettleError {
-    /// The transaction slot is unavailable or could not be written.
+    /// The transactional ID's state is unavailable or could not be written.
     #[error(transparent)]
     Txn(#[from] TxnError),
     /// A file could not be read, written or removed.
@@ -23,7 +24,7 @@ pub enum SettleError {
 impl MarkerQueues {
     /// Reconciles the markers of `id` that are pending on other brokers. Drops those for deleted
     /// topics, reroutes those whose partition or group has moved, records acknowledgements and
-    /// rewrites missing entries. `own` is this broker.
+    /// rewrites missing entries.
     pub async fn settle(
         &self,
         txns: &Txns,
@@ -69,6 +70,7 @@ impl MarkerQueues {
         loop {
             let done = match self.look(name, txn_seq, pending.file.clone()).await? {
                 QueueEntryStatus::Queued => return Ok(()),
+                // A deliberate bug that only tests enable: a lost entry counts as acknowledged.
                 QueueEntryStatus::Missing if planted(Fault::OwedDropped) => {
                     Box::new(pending.file.clone())
                 }

@@ -1,4 +1,5 @@
-//! Which directory of the volume holds a topic's files.
+//! Chooses the directory for each topic's files, so that topics whose names differ only in case
+//! never share one.
 //!
 //! It is the topic's name if that is free on a file system that ignores case, and otherwise the
 //! name with the first free suffix `+1`, `+2` and so on. No topic name contains `+`. A directory

@@ -1,6 +1,6 @@
 //! Topic name validation, following Kafka's rules (`org.apache.kafka.common.internals.Topic`).
 
-/// Kafka's internal topics. Their state is in files of the volume, so they cannot be created.
+/// Kafka's internal topics. Fencepost keeps their state in JSON files, so they cannot be created.
 pub(in crate::service) const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 /// Maximum name length in bytes. With a partition suffix, the name still fits in a file name.

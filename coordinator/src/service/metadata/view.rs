@@ -1,4 +1,6 @@
-//! Immutable snapshots of the topics and the assignment, published to readers together.
+//! Immutable snapshots of the topics and their assignment to brokers, published together so that a
+//! request sees consistent metadata. A broker leads the partitions of its shards (shared journals),
+//! and coordinates the group IDs and transactional IDs that hash to its slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -191,6 +193,7 @@ pub struct Assignment {
     /// Shards.
     pub shards: Vec<Ownership>,
     leaders: BTreeMap<Arc<str>, BTreeMap<u32, Ownership>>,
+    /// Whether the cluster has ever had several brokers at once.
     pub(in crate::service) is_shared: bool,
 }
 

@@ -1,5 +1,6 @@
-//! Runs a request: decides it under the slot lock, persists the change, applies its effects and
-//! responds.
+//! The steps that every transaction request shares: decide it under the lock of its slot (the hash
+//! bucket of its transactional ID), persist the change, apply its effects and respond. The effects
+//! are fencing old producer epochs and writing markers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,16 +20,19 @@ use crate::machine::txn::{
 /// `FINISH_BACKOFF_MAX`.
 const FINISH_BACKOFF: Duration = Duration::from_millis(10);
 const FINISH_BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// How long the request's own task retries before it leaves the work to the reconcile pass.
+/// How long the request's own task retries before it leaves the work to [`Txns::reconcile`].
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// What a request does after one evaluation of the state machine.
 enum Step<R> {
     Respond(R),
+    /// Allocate a producer ID, then decide again.
     NeedsId,
     /// An earlier change to this ID is not durable yet.
     Busy,
     /// Decide again when the slot changes; fail with the error after this many milliseconds.
     Wait(u64, TxnError),
+    /// The change is queued for writing, and the receiver reports when it is durable.
     Persist(
         oneshot::Receiver<Result<(), TxnError>>,
         Box<Change>,
@@ -41,6 +45,7 @@ enum Step<R> {
 struct Deadline(Option<Duration>);
 
 impl Txns {
+    /// Like `run_request`, with an ownership check for every response that involves no write.
     pub(super) async fn decide<R: Clone>(
         &self,
         id: &str,
@@ -58,6 +63,7 @@ impl Txns {
         needs_owner_check: impl Fn(&R) -> bool,
         decide: impl Fn(Option<&TxnEntry>, &Ctx) -> Decision<R>,
     ) -> Result<R, TxnError> {
+        // The leader lookup (`homes`) also knows whether this broker's metadata may be stale.
         if !self.shared.ports.homes.is_current() {
             return Err(TxnError::NotCoordinator);
         }
@@ -225,6 +231,7 @@ impl Txns {
         durable: oneshot::Receiver<Result<(), TxnError>>,
         change: Change,
     ) -> Result<(), TxnError> {
+        // Tests can plant a bug that skips this wait.
         if !planted(Fault::PrepareBeforeDurable) {
             durable.await.unwrap_or(Err(TxnError::NotCoordinator))?;
         }
@@ -236,7 +243,7 @@ impl Txns {
     }
 
     /// Completes a newly prepared transaction. Transient failures are retried with a short backoff,
-    /// because a client is waiting. Lasting failures are left to the reconcile pass.
+    /// because a client is waiting. Lasting failures are left to the periodic [`Txns::reconcile`].
     ///
     /// Set `republish_fence` if the transaction's fence may not have been published.
     async fn finish_with_retries(self, slot: &SlotCell, id: &str, republish_fence: bool) {

@@ -1,4 +1,5 @@
-//! The trait through which the coordinator claims, reads and writes transaction slot files.
+//! The storage interface of the transaction coordinator. Transactional IDs hash to slots. Each slot
+//! is one file with the state of all its IDs, and only the slot's owner may write it.
 
 use std::fmt::Debug;
 
@@ -27,8 +28,8 @@ pub enum SlotFileError {
 /// The slot files on the volume. Await these futures only in I/O tasks. Different slots may be
 /// accessed concurrently, but each slot allows one operation at a time.
 pub trait SlotFiles: Send + Sync + Debug + 'static {
-    /// Claims a slot with `epoch` and reads it. The content found is backed up before it is first
-    /// replaced. Idempotent for the same epoch.
+    /// Takes ownership of a slot at `epoch`, which fences earlier owners, and reads it. The content
+    /// found is backed up before it is first replaced. Idempotent for the same epoch.
     fn claim(
         &self,
         slot: u32,

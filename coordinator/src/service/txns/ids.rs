@@ -1,4 +1,4 @@
-//! The current entries of a slot's transactional IDs, and the slot file's cached bytes.
+//! The state of the transactional IDs that hash to one slot, and the cached bytes of their file.
 //!
 //! A file may hold many IDs, of which one write changes few. Each ID is one JSON field, so a write
 //! copies the unchanged fields from the cache and serializes only the changed ones.
@@ -23,8 +23,8 @@ struct IdState {
     early_commit: Option<ProducerEpoch>,
 }
 
-/// One ID's value in the map. The entry is boxed to save memory with many idle IDs, because a
-/// B-tree has nearly one empty place for each occupied one.
+/// One ID's value in the map. The entry is boxed to save memory with many idle IDs, because B-tree
+/// nodes may be only about half full.
 #[derive(Debug)]
 struct Cell {
     state: Box<IdState>,
@@ -55,7 +55,7 @@ struct Writing {
 pub(super) struct Ids {
     cells: BTreeMap<Arc<str>, Cell>,
     unwritten: BTreeMap<Arc<str>, Unwritten>,
-    /// The file as last read or written. Its fields are in the same order as `cells`.
+    /// The file as last read or written. Its fields are in the same order as `by_id`.
     text: SlotText,
     writing: Option<Writing>,
 }
@@ -100,7 +100,8 @@ impl Ids {
         cells.map(|(id, cell)| (id, &cell.state.entry))
     }
 
-    /// IDs with an open or prepared transaction, or with an unconfirmed decision.
+    /// IDs with an open or prepared transaction, or with markers that other brokers have not
+    /// confirmed (`owed`).
     pub(super) fn active(&self) -> impl Iterator<Item = (&Arc<str>, &TxnEntry)> {
         let cells = self.cells.iter().filter(|(_, cell)| cell.is_active);
         cells.map(|(id, cell)| (id, &cell.state.entry))
@@ -139,6 +140,7 @@ impl Ids {
 
     /// Updates an existing ID in memory, leaving `field` for the next write to save.
     pub(super) fn put_unwritten(&mut self, id: &str, entry: TxnEntry, field: Vec<u8>) {
+        // Unlike `get_mut`, a range also yields the key, whose `Arc` is reused below.
         let it = (Bound::Included(id), Bound::Included(id));
         if let Some((id, cell)) = self.cells.range_mut::<str, _>(it).next() {
             cell.set(entry);
@@ -149,7 +151,7 @@ impl Ids {
     }
 
     /// Starts a write and returns the new file: the current entries with `changed` applied. Those
-    /// changes take effect in `written`. An empty field removes its ID.
+    /// changes take effect in `on_written`. An empty field removes its ID.
     pub(super) fn write<'a>(
         &mut self,
         changed: impl Iterator<Item = (&'a Arc<str>, &'a [u8])>,

@@ -1,4 +1,5 @@
-//! The trait through which the fence service finds the fences that may expire.
+//! Lets the fence service query the transaction coordinator for idle producers, so that it can stop
+//! storing their fences (minimum epochs).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

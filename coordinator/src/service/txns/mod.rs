@@ -1,4 +1,5 @@
-//! The transaction coordinator: serves the transactional IDs in this broker's slots.
+//! The transaction coordinator. Transactional IDs hash to slots, as they hash to
+//! `__transaction_state` partitions in Kafka. Each slot is one file, owned by one broker.
 //!
 //! The pure functions in `machine::txn` decide each request under the lock of its slot. The change
 //! is made durable first, in a write shared with the slot's other pending changes. Its effects
@@ -204,6 +205,7 @@ impl Txns {
     /// If its slot is loading, corrupt or owned by another broker.
     pub fn describe(&self, id: &str) -> Result<Option<TxnEntry>, TxnError> {
         let slot = self.slot(id)?.lock();
+        // Tests can plant a bug that skips this check.
         if !planted(Fault::UnreadShown) {
             slot.check()?;
         }
@@ -270,6 +272,7 @@ impl Txns {
 
     /// Copies a requested partition, clearing its topic ID if that topic has been deleted.
     fn clear_deleted_topic_id(&self, one: &RequestedPartition) -> RequestedPartition {
+        // `homes` looks up partition leaders.
         let destination =
             (self.shared.ports.homes).partition(&one.topic, one.topic_id, one.partition);
         RequestedPartition {
@@ -332,18 +335,19 @@ impl Txns {
         .await
     }
 
-    /// Handles EndTxn. Returns once every marker and offset decision is durable, either locally or
-    /// in another broker's marker queue.
+    /// Handles EndTxn. Returns once every marker and offset decision is durable: either applied
+    /// locally, or queued in a file for the broker that must apply it.
     ///
     /// # Errors
     /// As [`Txns::init_producer_id`]. Also [`TxnError::CoordinatorNotAvailable`] after
-    /// [`txn::END_WAIT_MS`]; the decision then stands and is completed in the background.
+    /// [`txn::END_WAIT_MS`]; the decision is then final, and is completed in the background.
     pub async fn end_txn(&self, id: &str, request: &EndTxn) -> Result<EndReply, TxnError> {
         let ended = self
             .decide(id, |entry, ctx| txn::end_txn(entry, request, ctx))
             .await;
-        // Under load the Java client's commit can overtake the batch that opens its transaction.
-        // It retries on CONCURRENT_TRANSACTIONS, and INVALID_TXN_STATE is fatal to it.
+        // With transaction protocol version 2 (EndTxn v5), the Java client's commit can overtake
+        // the batch that opens its transaction under load. It retries on CONCURRENT_TRANSACTIONS,
+        // and INVALID_TXN_STATE is fatal to it.
         if ended == Err(TxnError::InvalidTxnState)
             && request.commit
             && request.version >= 5

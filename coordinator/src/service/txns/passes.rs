@@ -1,8 +1,9 @@
 //! Completes prepared transactions, and does the coordinator's background work: timeouts, ID
-//! expiration and tracking of marker queue entries.
+//! expiration, and tracking the markers that are queued in files for other brokers. Those stay in
+//! `TxnEntry::owed` until the receiver confirms them by renaming its entry to a done file.
 //!
-//! This module has no periodic tasks. The broker's periodic passes list the IDs that need work,
-//! then call the matching method for each.
+//! This module has no timers. The broker periodically lists the IDs that need work in its slots
+//! (hash buckets of transactional IDs), then calls the matching method for each.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +55,7 @@ impl Drop for Finishing<'_> {
     }
 }
 
+/// [`Txns::is_obsolete`] without the ownership check.
 fn seems_obsolete(state: &Slot, name: QueueName, file: &MarkerQueueFile) -> bool {
     let id = &file.transactional_id;
     if state.check().is_err() || state.is_pending(id) {
@@ -246,6 +248,7 @@ impl Txns {
         self.is_obsolete(name, file).await
     }
 
+    /// Persists the change that `amend` returns, if any. Returns whether there was one.
     async fn amend(
         &self,
         id: &str,
@@ -258,7 +261,7 @@ impl Txns {
         .await
     }
 
-    /// Schedules a write of every slot that has unsaved, derivable changes.
+    /// Schedules a write of every slot with transactions that are complete only in memory.
     pub fn flush(&self) {
         for slot in self.shared.slots.values() {
             let mut state = slot.lock();
@@ -336,6 +339,8 @@ impl Txns {
         if let Some(fence) = dispatch.fence().filter(|_| republish_fence) {
             ports.fences.publish(vec![fence]).await?;
         }
+        // Split the work by broker. `homes` looks up leaders and group coordinators, and work
+        // without a known broker ends up in `homeless`.
         let plan = txn::plan(
             &dispatch,
             |topic, topic_id, partition| ports.homes.partition(topic, topic_id, partition),

@@ -1,6 +1,6 @@
-//! The traits through which the coordinator applies its decisions: markers, offset decisions,
-//! fences, marker queue entries and history. Any call may be retried, so effects must be
-//! idempotent.
+//! The traits (ports) through which the transaction coordinator acts on the rest of the broker:
+//! writing markers, committing or dropping transactional offsets, fencing producers and recording
+//! history. Any call may be retried, so effects must be idempotent.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub trait OwnerLookup: Send + Sync + Debug + 'static {
     fn partition(&self, topic: &str, id: Option<Uuid>, partition: i32) -> Destination;
     /// The coordinator of a group.
     fn group(&self, group: &str) -> Destination;
-    /// False while this broker is out of touch with its cluster.
+    /// False while this broker has lost contact with its cluster, so lookups may be stale.
     fn is_current(&self) -> bool {
         true
     }
@@ -44,7 +44,7 @@ pub trait OwnerLookup: Send + Sync + Debug + 'static {
 
 /// Writes markers to partitions that this broker leads.
 pub trait MarkerSink: Send + Sync + Debug + 'static {
-    /// Completes when the marker is durable on all of `order.partitions`. Skips a partition that
+    /// Completes when the marker is durable on all of `dispatch.partitions`. Skips a partition that
     /// already has this producer's marker for the same or a later transaction.
     fn write(&self, dispatch: Dispatch, coordinator_epoch: i32) -> Done<'_>;
 }
@@ -77,7 +77,8 @@ pub trait MarkerQueue: Send + Sync + Debug + 'static {
 
 /// Records transaction history for operators. Must not block.
 pub trait HistorySink: Send + Sync + Debug + 'static {
-    /// Records one state transition, which is durable or can be derived from durable state.
+    /// Records one state transition, which is durable or can be derived from durable state. `slot`
+    /// is the hash bucket of the transactional ID.
     fn record(&self, slot: u32, transactional_id: &str, transition: &Transition);
 
     /// Records the time from the start of a transaction to its completion.

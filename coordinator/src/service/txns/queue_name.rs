@@ -1,4 +1,5 @@
-//! The name of a marker queue entry.
+//! Identifies a marker queue entry: the file through which a transaction coordinator asks another
+//! broker to write a producer's commit or abort markers.
 
 use store_adapter::ids::{BrokerId, ProducerEpoch, ProducerId};
 
@@ -9,6 +10,6 @@ pub struct QueueName {
     pub to: BrokerId,
     /// The producer.
     pub pid: ProducerId,
-    /// The epoch of the records.
+    /// The producer epoch of the transaction's records. The marker's epoch may be higher.
     pub record_epoch: ProducerEpoch,
 }

@@ -1,4 +1,5 @@
-//! One transaction slot in memory: the state of its IDs, and the changes waiting to be written.
+//! One slot in memory: the transactional IDs that hash to one file, and the changes waiting to be
+//! written to it.
 //!
 //! An ID has at most one pending change, and later requests for that ID wait for it. Changes to
 //! different IDs share one write. A write that definitely failed drops its changes. After a write
@@ -20,7 +21,7 @@ use crate::volume::format::{Format, SlotText, TxnSlotFile};
 /// The slot's stage in loading and ownership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// The slot must be claimed and loaded.
+    /// The slot must be claimed, which fences its previous owner, and loaded.
     Claim,
     /// A write had an unknown outcome, so the file must be reloaded.
     Reload,
@@ -53,6 +54,7 @@ struct Pending {
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) number: u32,
+    /// The epoch with which this process claims the slot. It is unrelated to producer epochs.
     pub(super) epoch: OwnerEpoch,
     pub(super) phase: Phase,
     /// The owner epoch with which the slot is assigned to this broker, if it is.
@@ -64,7 +66,8 @@ pub(super) struct Slot {
     /// The current entries, without the pending changes.
     ids: Ids,
     pending: BTreeMap<Arc<str>, Pending>,
-    /// There may be unsaved, derivable changes. The next write or flush saves them.
+    /// There may be unsaved changes that are derivable from the file, such as the completion of a
+    /// prepared transaction. The next write or flush saves them.
     dirty: bool,
     /// For each ID, why the last attempt to complete its transaction failed.
     stuck: BTreeMap<Arc<str>, Arc<str>>,
@@ -217,6 +220,7 @@ impl Slot {
         self.ids.set_finishing(id, true) == Some(false)
     }
 
+    /// Records a commit that found no open transaction. Returns whether it is the epoch's first.
     pub(super) fn first_early_commit(&mut self, id: &str, session: Session) -> bool {
         self.ids.first_early_commit(id, session)
     }
@@ -340,6 +344,7 @@ impl Slot {
         Ok(())
     }
 
+    /// Handles a successful write: its changes take effect, and their requests continue.
     pub(super) fn written(&mut self) {
         self.phase = Phase::Ready;
         self.owner_confirmed();

@@ -1,4 +1,5 @@
-//! Queries over the coordinator's transactional IDs, and the administrator's abort.
+//! Queries over the coordinator's transactional IDs, and the administrator's abort. IDs hash to
+//! slots, which are owned and loaded separately, so each query must account for unavailable slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -124,7 +125,7 @@ impl Txns {
         slot.is_ok_and(|slot| slot.lock().check() != Err(TxnError::NotCoordinator))
     }
 
-    /// Collects the results of `take` for the IDs that this broker coordinates, in slot order,
+    /// Collects the results of `select` for the IDs that this broker coordinates, in slot order,
     /// yielding between slots. Skips slots of other brokers, and corrupt slots unless `require_all`
     /// is set.
     ///
@@ -243,6 +244,7 @@ impl LastUse for Txns {
                 used.insert(entry.pid, entry.last_update_ms);
             }
         });
+        // A loading or corrupt slot may hide a recent use.
         let elsewhere = |gap: &SlotGap| gap.state == SlotState::Elsewhere;
         gaps.iter().all(elsewhere).then_some(used)
     }

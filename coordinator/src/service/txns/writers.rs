@@ -1,5 +1,6 @@
-//! The I/O tasks that claim, read and write slot files. A slot is queued at most once, so its file
-//! has one writer at a time. Different slots are written concurrently.
+//! The I/O tasks that take ownership of (claim), read and write the transaction state files. There
+//! is one file per slot, a hash bucket of transactional IDs. A slot is queued at most once, so its
+//! file has one writer at a time. Different slots are written concurrently.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,6 +36,7 @@ pub struct TxnCounters {
 #[derive(Debug)]
 pub(super) struct WriteQueue {
     slots: Mutex<VecDeque<Arc<Mutex<Slot>>>>,
+    /// One permit per queued slot.
     ready: Semaphore,
 }
 
@@ -169,6 +171,7 @@ impl Writer {
         false
     }
 
+    /// Applies the result of a write. Returns `false` if the slot must be retried after a backoff.
     fn written(&self, slot: &Mutex<Slot>, outcome: Result<(), SlotFileError>) -> bool {
         let count = match outcome {
             Ok(()) => &self.counters.writes,

@@ -1,4 +1,5 @@
-//! `producer_ids/kaas-<id>.json` on the volume, in the area of the broker.
+//! Stores the end of this broker's reserved producer IDs in `producer_ids/kaas-<id>.json`, so that
+//! no ID is reused after a restart.
 
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use crate::volume::layout::StateFile;
 #[derive(Debug, Clone)]
 pub struct VolumeBlockFile {
     pub(in crate::service::cluster) files: Files,
+    /// Ownership of this broker's files. Writes fail once a newer process has taken them over.
     pub(in crate::service::cluster) claim: Arc<Claim>,
 }
 

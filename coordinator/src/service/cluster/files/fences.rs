@@ -1,4 +1,5 @@
-//! `producer_fences/*.json` on the volume. Each broker writes one file, in its own area.
+//! Reads and writes `producer_fences/*.json`, through which brokers share the minimum epoch of each
+//! fenced producer. Each broker writes its own file and polls the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use crate::volume::layout::{self, StateFile};
 #[derive(Debug)]
 pub struct VolumeFenceFiles {
     files: Files,
+    /// Ownership of this broker's files. Writes fail once a newer process has taken them over.
     claim: Arc<Claim>,
     view: watch::Receiver<Arc<ClusterView>>,
     /// For each other broker: the bytes last read, and the last content that parsed.

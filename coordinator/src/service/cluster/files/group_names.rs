@@ -15,7 +15,8 @@ pub(super) struct GroupNames {
     names: BTreeSet<(String, String)>,
     /// Whether the directory has been listed. A later listing may be older than `names`.
     pub(super) listed: bool,
-    /// Slots claimed since the last listing, whose files other brokers may have changed.
+    /// Hash slots of group IDs that this broker has taken over since the last listing. Their
+    /// previous owners may have changed the files.
     pub(super) claimed: BTreeSet<u32>,
 }
 

@@ -1,4 +1,6 @@
-//! `__consumer_offsets/*.json` on the volume, in the areas of the group slots.
+//! Reads and writes `__consumer_offsets/*.json`: one file per group, with its offsets and members.
+//! Group IDs hash to slots. A broker must claim a slot, which fences the previous coordinator,
+//! before it can access the files of those groups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +22,7 @@ use crate::volume::layout::{self, OffsetsName};
 pub struct VolumeGroupFiles {
     files: Files,
     owned: OwnedFiles,
+    /// Distinguishes this process from earlier ones with the same broker ID.
     instance: u64,
     /// At most one claim per slot.
     claims: Mutex<BTreeMap<u32, Arc<Claim>>>,
@@ -56,6 +59,7 @@ impl VolumeGroupFiles {
         let written = written.map(VolumePath::file_name);
         let mut names = self.names.lock();
         if names.listed {
+            // Another broker may have changed this slot's files, so the cached names are stale.
             names.retain(|name| slot_of(name) != Some(slot));
             names.claimed.insert(slot);
         }
@@ -65,8 +69,8 @@ impl VolumeGroupFiles {
             .collect())
     }
 
-    /// Returns the path of a group's file and the number of that name. Skips *condemned* names,
-    /// which a previous owner may still unlink.
+    /// Returns the path of a group's file, and its index among the group's candidate names. Skips
+    /// *condemned* names, which a previous owner may still unlink.
     async fn path_of(
         &self,
         claim: &Claim,
@@ -135,6 +139,7 @@ impl GroupFiles for VolumeGroupFiles {
             let mut known = self.names.lock();
             let is_first = !std::mem::replace(&mut known.listed, true);
             let claimed = std::mem::take(&mut known.claimed);
+            // For other slots, the cached names may be newer than this listing.
             for entry in &names {
                 if is_first || slot_of(&entry.name).is_some_and(|slot| claimed.contains(&slot)) {
                     known.insert(&entry.name);

@@ -1,5 +1,6 @@
-//! The files that a node keeps on the volume, with one module per kind. They all use [`Files`] to
-//! read and replace files, and to quarantine and report corrupt ones.
+//! The state files on the brokers' shared volume, with one module per kind. They all use [`Files`]
+//! to read and replace files, and to quarantine and report corrupt ones. Writing a file requires a
+//! [`Claim`]: proof of ownership, which becomes stale when another process takes the file over.
 
 pub(super) mod block;
 mod failure;
@@ -136,8 +137,8 @@ impl Files {
         claim.replace(path, encode(path, value)?).await
     }
 
-    /// Lists `dir`, bypassing a network file system's cache by creating a probe file first. The
-    /// caller can therefore trust that an unlisted file does not exist.
+    /// Lists `dir`, bypassing a network file system's cache by creating a probe file first. A file
+    /// that is missing from the result therefore does not exist.
     pub(super) async fn list_uncached(
         &self,
         dir: &VolumePath,

@@ -1,8 +1,9 @@
 //! The files that a partition's leader writes: manifest, producer snapshot, transaction snapshot.
 //!
-//! They belong to the area of the partition's shard. The store claims that area when it opens the
-//! shard; if the store keeps no files, this module claims it. A corrupt file is quarantined,
-//! reported and treated as missing, which is safe because it can be rebuilt from the log.
+//! Writing them requires the claim (exclusive ownership) of the partition's shard, the journal that
+//! it shares with other partitions. The store claims a shard when it opens it; if the store keeps
+//! no files, this module does. A corrupt file is quarantined, reported and treated as missing,
+//! which is safe because it can be rebuilt from the log.
 
 use std::collections::BTreeMap;
 
@@ -94,7 +95,7 @@ impl PartitionStore {
         })
     }
 
-    /// Returns the claim on a shard's area. Reuses the store's claim if it has made one.
+    /// Returns the claim on a shard's files. Reuses the store's claim if it has one.
     async fn claim(&mut self, shard: ShardId, epoch: OwnerEpoch) -> Result<&Claim, OwnedError> {
         let known = self.claims.get(&shard).map(Claim::epoch);
         if known != Some(epoch) {
@@ -212,8 +213,8 @@ impl PartitionPaths {
     }
 }
 
-/// Reads one file. Returns `None` if it is corrupt (which is reported), fails the `current` check,
-/// or is empty, which other writers use to mean "no snapshot".
+/// Reads one file. Returns `None` if it is corrupt (which is reported), fails `is_same_topic`, or
+/// is empty, which other writers use to mean "no snapshot".
 async fn read<T: Format>(
     files: &Files,
     claim: &Claim,

@@ -1,6 +1,8 @@
-//! `marker_queue/*` on the volume. The owner of the transactional ID's slot writes entries under
-//! its claim. The receiving broker renames them when done, so unlike other owned files they are not
-//! recorded as written, and a missing entry is not corruption.
+//! Reads and writes `marker_queue/*`: one directory per broker, in which transaction coordinators
+//! leave the markers and offset decisions that this broker must apply.
+//!
+//! The receiver acknowledges an entry by renaming it to a done file. Unlike other state files,
+//! entries are therefore not recorded as written, and a missing one is not corruption.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -147,6 +149,7 @@ impl VolumeQueueFiles {
         name: QueueName,
         entry: &MarkerQueueFile,
     ) -> Result<(), QueueFileError> {
+        // Write as the owner of the ID's hash slot, so that a replaced coordinator is fenced.
         let slots = self.view.borrow().assignment.txn_slots.len();
         let slots = u32::try_from(slots).unwrap_or(u32::MAX);
         let slot = fnv1a32(entry.transactional_id.as_bytes()).checked_rem(slots);
@@ -175,6 +178,8 @@ impl VolumeQueueFiles {
             );
             return Err(QueueFileError::Taken { found, txn_seq });
         }
+        // An entry may shrink but never grow: the receiver applies the version that it read, but
+        // renames the current file. Additional work must wait until this entry is done.
         let (queued, wanted) = (file.pending_work(), entry.pending_work());
         let common = queued.shared_with(&wanted);
         if common == wanted {
@@ -236,6 +241,7 @@ impl VolumeQueueFiles {
         paths
     }
 
+    /// Acknowledges an entry, unless its file now holds work that `received` did not include.
     async fn set_done(&self, received: &ReceivedEntry) -> Result<(), VolumeError> {
         let own = self.files.broker;
         let entry = StateFile::MarkerQueue(own, received.pid, received.record_epoch).path();
@@ -251,6 +257,7 @@ impl VolumeQueueFiles {
             ReadOutcome::Corrupt => {}
         }
         match received.file.txn_seq {
+            // No coordinator waits for an entry without a transaction number.
             None => self.files.remove_if_exists(&entry).await?,
             Some(txn_seq) => {
                 let done =
@@ -411,6 +418,7 @@ impl QueueFiles for VolumeQueueFiles {
         Box::pin(async move { self.set_done(received).await.map_err(unavailable) })
     }
 
+    /// Returns the entry's status.
     fn look<'a>(
         &'a self,
         name: QueueName,

@@ -1,4 +1,7 @@
-//! Topic files: creation, deletion, and recovery from a crash during either.
+//! The controller's topic files: creation, deletion, and recovery from a crash during either.
+//!
+//! A topic has a config file and an ID file, which also lists the shard (shared journal) of each
+//! partition. Writing the ID file commits a creation, and writing a tombstone commits a deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +60,7 @@ impl KnownState<'_> {
 #[derive(Debug)]
 pub(in crate::service::cluster) struct TopicFiles {
     files: Files,
+    /// Ownership of the controller's files. Writes fail once another controller has taken over.
     claim: Claim,
     pub(in crate::service::cluster) dirs: TopicDirs,
 }
@@ -72,7 +76,7 @@ impl TopicFiles {
         self.dirs.suffixed().dir(topic).to_owned()
     }
 
-    /// Reads another file of the controller's area; `None` if it was never written.
+    /// Reads any file that the controller owns; `None` if it was never written.
     pub(in crate::service::cluster) async fn read<T: Format>(
         &self,
         path: &VolumePath,
@@ -80,7 +84,7 @@ impl TopicFiles {
         self.files.read(&self.claim, path).await
     }
 
-    /// Replaces another file of the controller's area.
+    /// Replaces any file that the controller owns.
     pub(in crate::service::cluster) async fn replace<T: Format>(
         &self,
         path: &VolumePath,
@@ -89,7 +93,7 @@ impl TopicFiles {
         self.files.replace(&self.claim, path, value).await
     }
 
-    /// Replaces a file of the controller's area, readable only by the operating system user.
+    /// Like `replace`, but only the broker's operating system user can read the file.
     pub(in crate::service::cluster) async fn replace_private<T: Format>(
         &self,
         path: &VolumePath,
@@ -164,7 +168,8 @@ impl TopicFiles {
         let entries = self.files.list_uncached(&VolumePath::root()).await;
         for entry in entries.map_err(OwnedError::NotApplied)? {
             let mut topic = topic_dirs::topic_of(&entry.name).filter(|_| entry.is_dir);
-            // Such a directory may be read-only, and looking for a missing file writes a probe.
+            // A directory that another program created may be read-only, and `load` writes a probe
+            // file when the ID file is missing. Skip it unless it has an ID file.
             if topic == Some(&entry.name) && layout::is_foreign(&entry.name) {
                 let path = StateFile::TopicId(entry.name.clone()).path();
                 let is_topic = self.files.volume.open(&path).await.is_ok();
@@ -354,7 +359,7 @@ impl TopicFiles {
         self.files.replace(&self.claim, &path, &tombstone).await
     }
 
-    /// Checks that this process still owns the controller's area.
+    /// Checks that this process is still the controller.
     pub(in crate::service::cluster) async fn check(&self) -> Result<(), OwnedError> {
         self.claim.check().await
     }

@@ -1,4 +1,6 @@
-//! `txn_state/*.json` on the volume, in the areas of the transaction slots.
+//! Reads and writes `txn_state/*.json`, the counterpart of Kafka's `__transaction_state`.
+//! Transactional IDs hash to slots, with one file per slot. A broker must claim a slot, which
+//! fences the previous coordinator, before it can access that file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +21,7 @@ use crate::volume::layout::StateFile;
 pub struct VolumeSlotFiles {
     files: Files,
     pub(super) owned: OwnedFiles,
+    /// Distinguishes this process from earlier ones with the same broker ID.
     instance: u64,
     /// At most one claim per slot.
     claims: Mutex<BTreeMap<u32, Arc<Claim>>>,
@@ -43,6 +46,7 @@ impl VolumeSlotFiles {
         self.claim_of(slot).ok_or(SlotFileError::Stale)
     }
 
+    /// Claims a slot, reads its file, and keeps a backup of it (the previous generation).
     async fn take_over(&self, slot: u32, epoch: OwnerEpoch) -> Result<TxnSlotFile, OwnedError> {
         let owner = CurrentOwner {
             epoch,

@@ -1,4 +1,6 @@
-//! Queries about the other brokers, the controller and the owners of areas.
+//! Queries about this broker's position in the cluster: the other members, the controller, and
+//! whether it has been replaced as an owner. The watcher task keeps the first two up to date by
+//! polling the shared volume.
 
 use store_adapter::ids::OwnerEpoch;
 use store_adapter::volume::owned::Area;
@@ -54,8 +56,9 @@ impl ClusterNode {
             && done.await.unwrap_or(false)
     }
 
-    /// Checks on the volume that `area` has not been taken over since `epoch`. The check begins
-    /// after this call (`INV-V2`), and concurrent calls share it.
+    /// Checks on the volume that no other process has taken over `area` (a set of files with one
+    /// owner) since `epoch`. The check begins after this call (`INV-V2`), and concurrent calls
+    /// share it.
     ///
     /// # Errors
     /// [`NodeError::NotLeader`] after a takeover; any other error if the owner is unknown.

@@ -1,4 +1,7 @@
-//! [`ClusterNode`], the handle through which the rest of the broker uses the cluster.
+//! [`ClusterNode`], the handle through which the rest of the broker reads cluster metadata and
+//! changes it on the shared volume. It also reports what this broker owns: shards (journals whose
+//! partitions it leads) and slots (hash buckets of the IDs that it coordinates). Each comes with an
+//! owner epoch, which fences earlier owners.
 
 mod membership;
 mod routing;
@@ -230,12 +233,12 @@ impl ClusterNode {
         self.txn_files.clone()
     }
 
-    /// The marker queues on the volume.
+    /// The queues that deliver transaction markers to other brokers.
     pub fn queue_files(&self) -> Arc<VolumeQueueFiles> {
         self.queue_files.clone()
     }
 
-    /// The volume, for files outside any area. Await its futures only in I/O tasks.
+    /// The volume, for access without ownership checks. Await its futures only in I/O tasks.
     pub fn volume(&self) -> Arc<dyn Volume> {
         self.volume.clone()
     }
@@ -327,13 +330,13 @@ impl ClusterNode {
         result.await.unwrap_or(Err(NodeError::Stopped))
     }
 
-    /// Tells the cluster that this broker is about to stop, so that its areas move to others.
+    /// Announces that this broker is about to stop, so that its shards and slots move to others.
     pub async fn drain(&self) -> Result<(), NodeError> {
         let result = self.request(Command::Drain).await;
         result.unwrap_or(Err(NodeError::Stopped))
     }
 
-    /// Releases this broker's areas and ends the I/O task. Call it after all writers have stopped.
+    /// Records a clean shutdown and ends the I/O task. Call it after all writers have stopped.
     pub async fn stop(&self) -> Result<(), NodeError> {
         let result = self.request(Command::Stop).await;
         result.unwrap_or(Err(NodeError::Stopped))

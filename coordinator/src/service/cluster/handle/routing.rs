@@ -1,4 +1,5 @@
-//! Finds a group's coordinator in the cluster's slot assignment.
+//! Finds a group's coordinator for the group service: the group ID hashes to a slot, and the
+//! controller assigns each slot to a broker.
 
 use std::sync::Arc;
 

@@ -58,6 +58,7 @@ impl ClusterNode {
         let change = kind(Box::new(|entries| drop(reply.send(edit(entries)))));
         let written = self.request(|reply| Command::Security(change, reply)).await;
         written.unwrap_or(Err(NodeError::Stopped))?;
+        // Reload the files now, so that the change is in effect before the response.
         self.refresh().await;
         result.await.map_err(|_| NodeError::Stopped)
     }
