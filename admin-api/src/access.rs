@@ -42,7 +42,7 @@ pub(crate) const IN_FLIGHT_MAX: usize = 32;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Trusted(pub(crate) bool);
 
-/// Middleware for startup: sets [`Trusted`] on each request, and rejects none.
+/// Middleware for startup: sets [`ShowReasons`] on each request, and rejects none.
 pub(crate) async fn mark_trusted(
     State(token): State<Option<Token>>,
     mut request: Request,

@@ -1,4 +1,5 @@
-//! The audit log. Every entry goes to the broker log, and the newest are also kept in memory.
+//! The audit log of admin requests that can change state, such as aborts. Every entry goes to the
+//! broker log, and the newest are also kept in memory for `/api/v1/audit`.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -53,6 +54,7 @@ pub(crate) struct AuditedRequest {
     pub(crate) action: &'static str,
     pub(crate) target: Option<String>,
     pub(crate) reason: Option<String>,
+    /// The transaction's state before and after an abort.
     pub(crate) before: Option<String>,
     pub(crate) after: Option<String>,
 }

@@ -1,4 +1,5 @@
-//! Faults that are injected into Kafka requests. The process implements them.
+//! Rules for injecting faults into Kafka requests, so that users can test how their clients handle
+//! failures. The admin API manages the rules, and the gateway applies them.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

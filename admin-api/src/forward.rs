@@ -1,5 +1,6 @@
-//! The layer that sends a request about one transactional id, partition or group to its owner.
-//! The client was authenticated here, and a forwarded request is never forwarded again.
+//! Forwards an admin request to the broker that coordinates its transactional ID or group, or leads
+//! its partition, so that a client can use any broker. The receiving broker has authenticated the
+//! client, and a forwarded request is never forwarded again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +24,8 @@ use crate::views::Responder;
 /// broker.
 fn other_owner(app: &App, path: &BTreeMap<String, String>) -> Option<i32> {
     let assignment = &app.txns.cluster()?.node().view().assignment;
+    // An ID hashes to a slot, like a partition of Kafka's internal topics. `.1` is the slot's
+    // owner.
     let owner = match (path.get("id"), path.get("group")) {
         (Some(id), _) => assignment.txn_slot(id)?.1,
         (_, Some(group)) => assignment.group_slot(group)?.1,

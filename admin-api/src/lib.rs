@@ -20,7 +20,7 @@
 //! | `console` | the web console |
 //! | `routes` | the handlers of the JSON API, and its OpenAPI document |
 //! | `metrics` | `/metrics` |
-//! | `queries` | reads and passes, on this broker and on the others |
+//! | `queries` | reads and maintenance tasks, on this broker and on the others |
 //! | `jobs` | work that runs outside a request's future |
 //! | `app` | the state that all handlers share |
 //! | `session` | browser sessions |
@@ -193,9 +193,9 @@ pub async fn serve_starting(
 #[non_exhaustive]
 #[doc(hidden)]
 pub struct Options {
-    /// Tokens that may read everything and change nothing. They need [`Parts::token`].
+    /// Tokens that may read everything and change nothing. They need [`Dependencies::token`].
     pub read_tokens: Vec<Token>,
-    /// Tokens that can change while the port is served, in place of [`Parts::token`] and
+    /// Tokens that can change while the port is served, in place of [`Dependencies::token`] and
     /// `read_tokens`.
     pub tokens: Option<Tokens>,
     /// Makes a port without a token hide record contents and reject actions.

@@ -104,6 +104,8 @@ impl Gauges {
         let cluster = cluster.map(|it| Cluster::of(Source::file(&*app.txns), it));
         let dead = cluster.iter().flat_map(|it| &it.members);
         let dead = dead.filter(|it| it.state == "dead");
+        // Slots (partitions of coordinator state) and shards (sets of topic partitions) are
+        // unavailable until they move off a dead broker.
         let orphans = dead.map(|it| it.txn_slots.len() + it.group_slots.len() + it.shards.len());
         let unready = stats.gaps.iter().filter(|gap| gap.state != "elsewhere");
         self.single(
@@ -158,6 +160,7 @@ impl Gauges {
             led.iter().map(move |it| (labels(it), it, is_mirror))
         });
         let rows: Vec<_> = rows.collect();
+        // Only the leader of partition 0 reports a topic, so that it is counted once.
         let firsts = local.0.keys().filter(|topic| local.get(topic, 0).is_some());
         let topics = firsts.filter_map(|topic| app.txns.data().topic(topic).ok());
         self.family(
@@ -176,7 +179,7 @@ impl Gauges {
             rows.iter()
                 .map(|(labels, it, _)| (labels, it.high_watermark - it.last_stable_offset)),
         );
-        // A mirror's open transactions belong to its source.
+        // The open transactions of a mirror topic belong to the cluster that it is copied from.
         let local = rows.iter().filter(|(_, _, is_mirror)| !is_mirror);
         self.family(
             (

@@ -1,4 +1,5 @@
-//! Query parameters and pagination.
+//! Path and query parameters, and pagination. A page token encodes the sort key of a page's last
+//! entry, so brokers keep no cursor, and the pages of several brokers can be merged.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -190,7 +191,7 @@ pub(crate) struct Page<T> {
     kept: BTreeMap<Key, T>,
     /// How many entries were offered, on all pages.
     pub(crate) matched: usize,
-    /// Whether an added page had a next one.
+    /// Whether a merged page had a next one.
     has_more: bool,
 }
 
@@ -241,7 +242,7 @@ impl<T> Page<T> {
         (kept.into_values().collect(), token)
     }
 
-    /// Like [`Self::take`], with the sort keys of the entries.
+    /// Like [`Self::finish`], with the sort keys of the entries.
     pub(crate) fn take_keyed(mut self, order: &str) -> (BTreeMap<Key, T>, Option<String>) {
         let more = self.kept.len() > self.params.size;
         if more {

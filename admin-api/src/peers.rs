@@ -1,4 +1,5 @@
-//! Responds to the queries of other brokers (`queries::remote`) with this broker's part.
+//! Serves the admin queries of other brokers (`queries::remote`) from this broker's own state. The
+//! querying broker merges the responses into a view of the whole cluster.
 
 use std::sync::Arc;
 
@@ -27,6 +28,7 @@ pub(crate) fn responder(app: &App) -> Arc<Responder> {
     responder
 }
 
+/// Runs a JSON-encoded [`Query`]; `None` if it is malformed or fails.
 async fn respond(app: &App, routes: Router, query: &str) -> Option<String> {
     fn json(part: Result<impl Serialize, Problem>) -> Option<String> {
         serde_json::to_string(&part.ok()?).ok()

@@ -12,10 +12,10 @@ use subtle::ConstantTimeEq as _;
 use crate::tokens::Grant;
 
 const LIFETIME_S: i64 = 12 * 60 * 60;
-/// For each role. A further sign-in ends the oldest session of its role.
+/// Maximum sessions per role. A further sign-in ends the oldest session of its role.
 const SESSIONS_MAX: usize = 256;
 
-/// The secret of each session, its end in ms since the Unix epoch, and its access.
+/// The secret, expiry (ms since the Unix epoch) and access of each session, newest first.
 #[derive(Default)]
 pub(crate) struct Sessions(Mutex<VecDeque<(String, i64, Grant)>>);
 

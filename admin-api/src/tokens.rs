@@ -1,4 +1,4 @@
-//! The currently valid tokens, and the rate-limited log of attempts with invalid ones.
+//! The bearer tokens of the admin port, and the rate-limited log of attempts with invalid ones.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use subtle::ConstantTimeEq;
 use tokio_util::sync::CancellationToken;
 
 const LOG_WINDOW_MS: i64 = 10_000;
-/// Log lines in one window.
+/// Maximum log lines per window.
 const LOG_LINES: u64 = 20;
 
 /// Minimum token length in bytes.
@@ -114,7 +114,7 @@ impl Tokens {
         }
     }
 
-    /// A token that has both roles is the admin token.
+    /// The access that a token gives, if it is valid. If it has both roles, `Admin` wins.
     pub(crate) fn grant(&self, presented: &str) -> Option<Grant> {
         let all = self.0.read();
         let grants = all
@@ -131,7 +131,7 @@ impl Tokens {
 pub(crate) struct InvalidTokenLog(Mutex<(i64, u64)>);
 
 impl InvalidTokenLog {
-    /// `what` names the kind of attempt.
+    /// `attempt_kind` is a noun phrase, such as "an admin request".
     pub(crate) fn log(&self, now_ms: i64, what: &str, who: Option<&str>) {
         let (count, who) = (self.count(now_ms), who.unwrap_or("unknown"));
         if count <= LOG_LINES {

@@ -1,4 +1,5 @@
-//! SVG drawings. Positions are percentages and the labels are HTML, so they fit any width.
+//! The console's SVG charts. Positions are percentages and the labels are HTML, so they fit any
+//! width. A `tone` is a CSS color class.
 
 #![allow(clippy::cast_precision_loss, reason = "positions on a screen")]
 
@@ -129,7 +130,7 @@ impl Scale<'_> {
         }
     }
 
-    /// One lane: a bar from `first` to `last`, or to the end while the transaction is active.
+    /// One row: a bar from `first` to `last`, or to the end while the transaction is active.
     fn lane(
         &self,
         name: &Markup,
@@ -215,7 +216,8 @@ impl Scale<'_> {
     }
 }
 
-/// One lane for the coordinator, and one for each partition and group.
+/// A swimlane chart of a transaction: one row for the coordinator, and one for each partition and
+/// group.
 pub(super) fn timeline(timeline: &Timeline) -> Markup {
     let markers = timeline.lanes.iter().map(|lane| lane.marker_ms);
     let now = timeline.active.then_some(timeline.source.as_of_ms);

@@ -1,4 +1,5 @@
-//! The building blocks of pages.
+//! HTML fragments that the console's pages share: links, badges, tables and form fields. A `tone`
+//! is a CSS color class.
 
 use std::fmt::Display;
 
@@ -13,7 +14,8 @@ use crate::params::encode_segment;
 /// Characters of an id that a table shows.
 const ID_SHOWN: usize = 120;
 
-/// The path of a page about an id; see [`PageRequest::name`].
+/// The path of a page about an ID. Browsers remove the segments `.` and `..`, so those IDs go in
+/// the query.
 fn path_of(list: &str, id: &str) -> String {
     match id {
         "." | ".." => url(&format!("{list}/-"), [("id", id)]),
@@ -134,6 +136,7 @@ pub(super) fn missing_brokers(brokers: &[i32]) -> Markup {
     }
 }
 
+/// Warns that some slots (partitions of the transaction coordinator's state) cannot be read.
 pub(super) fn missing_slots(gaps: &[SlotGapView]) -> Markup {
     let slots: Vec<u32> = gaps.iter().map(|gap| gap.slot).collect();
     html! {

@@ -21,6 +21,7 @@ use pages::{
     abort, cluster, groups, overview, partition, stuck, topics, transaction, transactions,
 };
 
+/// The path, content type and content of each static file.
 const ASSETS: [(&str, &str, &str); 3] = [
     (
         "/ui/console.css",

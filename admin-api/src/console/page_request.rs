@@ -1,4 +1,5 @@
-//! One request for a page: its parameters, and its calls to the API.
+//! The extractor that every console page takes. It holds the page's parameters, and calls the JSON
+//! API in process on behalf of the browser.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Signing in with the admin token, and signing out.
+//! Signing in to the console and out of it. A browser cannot send a bearer token when it loads a
+//! page, so it exchanges the token for a session cookie.
 
 use axum::body::Bytes;
 use axum::extract::{Request, State};

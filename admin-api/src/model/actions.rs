@@ -1,4 +1,6 @@
-//! The results of admin actions and dry runs, and the audit log.
+//! JSON responses for admin actions and the audit log. A *pass* is one run of a periodic
+//! coordinator task: the *reaper* aborts timed-out transactions, and *reconcile* retries the
+//! markers of decided ones.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,6 @@
-//! The members of a cluster, and what they own.
+//! JSON responses about the brokers that share a data directory (the volume): their health, their
+//! configs, and the shards and slots that each owns. A slot corresponds to a partition of
+//! `__transaction_state` or `__consumer_offsets`.
 
 use std::collections::BTreeMap;
 
@@ -98,6 +100,7 @@ impl Cluster {
         let members: Vec<_> = members.collect();
         let (alive, leaving): (Vec<_>, Vec<_>) = members.iter().partition(|m| m.state == "alive");
         let total: usize = shards.iter().map(|shard| shard.partitions).sum();
+        // Such a shard alone exceeds a broker's fair share, even with one partition fewer.
         let is_crowded =
             |shard: &&Shard| (shard.partitions.saturating_sub(1)) * alive.len() > total;
         let notes = shards.iter().filter(is_crowded).map(|shard| {

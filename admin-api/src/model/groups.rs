@@ -1,4 +1,5 @@
-//! The offsets of a group.
+//! JSON responses about consumer groups: members, offsets and lag. An offset from TxnOffsetCommit
+//! is *staged*, or pending, until its transaction ends.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,6 @@
-//! The history of a transactional id: its transitions, and the timeline of one transaction.
+//! JSON responses about the history of a transactional ID: its state transitions, which the broker
+//! logs as one [`HistoryLine`] each, and the timeline of one transaction, with a swimlane
+//! ([`Lane`]) per partition and group.
 
 use coordinator::machine::txn::TxnState;
 use coordinator::volume::format::{HistoryLine, rfc3339};
@@ -41,7 +43,7 @@ pub(crate) struct HistoryEntry {
 }
 
 impl HistoryEntry {
-    /// Converts a history line. `before` is the previous line of the same id, to detect a gap.
+    /// Converts a history line. `previous` is the preceding line of the same ID, to detect a gap.
     pub(crate) fn of(line: &HistoryLine, before: Option<&HistoryLine>) -> Self {
         let partitions = line.partitions.iter().map(|topic| TopicPartitions {
             topic: topic.topic.clone(),

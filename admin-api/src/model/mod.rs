@@ -62,7 +62,7 @@ impl Source {
         Self::new(views, "owner")
     }
 
-    /// For data read from files on the volume.
+    /// For data read from files in the shared data directory.
     pub(crate) fn file(views: &dyn TxnViews) -> Self {
         Self::new(views, "file")
     }

@@ -1,4 +1,5 @@
-//! A partition's producers, and the transactions that hold back its last stable offset.
+//! JSON responses about one partition: its producers, its records, and the transactions that hold
+//! back its last stable offset (LSO).
 
 use coordinator::machine::producer::{BatchMetadata, ProducerEntry};
 use serde::{Deserialize, Serialize};

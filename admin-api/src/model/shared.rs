@@ -1,4 +1,5 @@
-//! Files that brokers write for each other.
+//! JSON responses that show operators the coordination files in the shared data directory: fenced
+//! producer epochs, transaction markers queued for other brokers, and reserved producer IDs.
 
 use coordinator::machine::producer::id_block::BLOCK_LEN;
 use coordinator::service::cluster::{BrokerFile, QueuedMarkers};
@@ -49,7 +50,7 @@ pub(crate) struct Fences {
 }
 
 impl FenceFile {
-    /// Converts a fence file, listing only the fences of the producer ids in `shown`.
+    /// Converts a fence file, listing only the fences of `pids`.
     pub(crate) fn of(found: &BrokerFile<FencesFile>, shown: impl Iterator<Item = i64>) -> Self {
         let broker = found.broker.0;
         let file = match &found.content {

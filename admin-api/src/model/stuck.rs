@@ -1,4 +1,5 @@
-//! Transactions that block `read_committed` consumers.
+//! JSON responses of `/api/v1/stuck` and `/api/v1/hanging`: the transactions that block
+//! `read_committed` consumers, each with the partitions and groups that it holds back.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! Topics and the offsets of their partitions.
+//! JSON responses about topics: the offsets of their partitions, and their aborted transactions.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,6 @@
-//! Transactional ids and the state of their transactions.
+//! JSON responses about transactional IDs, built from the coordinator's [`TxnEntry`]. Its `owed`
+//! field lists the markers, and commits or discards of group offsets, that other brokers have yet
+//! to confirm.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,7 +127,7 @@ pub(crate) struct Transaction {
 /// The state that the API reports. A transaction whose markers are pending on other brokers is
 /// still `PrepareCommit` or `PrepareAbort`, whatever state its slot records.
 pub(crate) fn reported_state(entry: &TxnEntry) -> TxnState {
-    // Equals the state that `shown` returns, but avoids its clones.
+    // Equals the state that `view_of` returns, but avoids its clones.
     match entry.owed.first() {
         Some(pending) if pending.commit => TxnState::PrepareCommit,
         Some(_) => TxnState::PrepareAbort,
@@ -211,6 +213,7 @@ fn deadline_ms(entry: &TxnEntry) -> Option<i64> {
 pub(crate) fn next_step(views: &dyn TxnViews, id: &str, entry: &TxnEntry, now_ms: i64) -> Next {
     let (action, at_ms, text) = if entry.state.prepared().is_some() {
         let retry_note = "Every reconcile pass retries failed writes.";
+        // A hold is an injected fault that delays markers.
         let holds = views.holds();
         let held = holds.iter().find(|hold| hold.holds(Some(id)));
         let text = match (held.map(|hold| hold.number), views.why_stuck(id)) {

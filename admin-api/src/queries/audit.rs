@@ -1,4 +1,5 @@
-//! Paginates the audit log.
+//! Paginates the audit log of admin actions. Each broker keeps its own log in memory, so a page for
+//! the cluster is merged from one page per broker.
 
 use axum::http::Uri;
 
@@ -25,12 +26,11 @@ pub(crate) async fn merged(app: &App, uri: &Uri) -> Result<Audit, Problem> {
     Ok(audit)
 }
 
-/// This broker's part of the log.
+/// The requested page of this broker's log.
 pub(crate) fn local(app: &App, uri: &Uri) -> Result<Audit, Problem> {
     let mut page = page(uri)?;
-    // Entries name their broker only if the volume has had several brokers at once.
+    // Entries name their broker only if the cluster has ever had several live brokers.
     let is_shared = app.txns.cluster().is_some_and(|it| it.node().is_shared());
-    // `visit` returns the number of older entries that were evicted from memory.
     let forgotten = app.audit.visit(|entry| {
         let mut entry = entry.clone();
         entry.broker = is_shared.then(|| app.txns.broker());

@@ -1,4 +1,6 @@
-//! Finds a transactional id, and the state of its transaction on each partition and group.
+//! Reads the details of one transaction: its coordinator's entry, its state on each partition, and
+//! the offsets that it has staged with TxnOffsetCommit. Other brokers are queried only if this one
+//! cannot read everything.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +16,7 @@ use crate::views::TxnViews;
 /// Maximum partitions examined per transaction.
 const PARTITIONS_SHOWN_MAX: usize = 1000;
 
+/// Maximum staged offsets listed per group.
 const STAGED_SHOWN_MAX: usize = 100;
 
 type States = (Vec<PartitionState>, Vec<MissingPartition>);
@@ -26,6 +29,7 @@ pub(crate) fn find(app: &App, id: &str) -> Result<TxnEntry, Problem> {
             "transactional id {id:?} does not exist"
         ))),
         Err(error) => {
+            // The slot is the ID's partition of the coordinator's state.
             let slot = app.txns.slot_of(id);
             let detail = format!("coordinator slot {slot}: {error}; see /readyz?verbose");
             Err(Problem::transaction(

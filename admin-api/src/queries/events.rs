@@ -1,4 +1,5 @@
-//! Reads this broker's buffer of state transitions.
+//! Reads this broker's buffer of recent transaction state transitions, for the server-sent event
+//! stream (`routes::events`).
 
 use std::collections::BTreeMap;
 
@@ -6,13 +7,14 @@ use coordinator::volume::format::HistoryLine;
 
 use crate::app::App;
 
-/// The next sequence number of each broker. As text, it is the id of an event.
+/// A client's position: the next sequence number to read, by broker ID. It is sent as the event ID.
 pub(crate) type Cursor = BTreeMap<i32, u64>;
 
+/// A broker's ID, its transitions, and the sequence number of its next transition.
 pub(crate) type BrokerEvents = (i32, Vec<HistoryLine>, u64);
 
-/// A broker's transitions and its next sequence number. A broker that the cursor does not name
-/// yields what it has from `default_from` on.
+/// This broker's transitions from its position in `cursor`, or from `default_from` if it has none.
+/// Returns `None` at shutdown.
 pub(crate) fn local_events(app: &App, cursor: &Cursor, default_from: u64) -> Option<BrokerEvents> {
     let broker = app.txns.broker();
     let from = cursor.get(&broker).copied().unwrap_or(default_from);

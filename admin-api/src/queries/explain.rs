@@ -45,7 +45,8 @@ pub(crate) struct PartitionSnapshot {
     /// Sorted by first offset.
     pub(crate) open: Vec<OpenTxnState>,
     pub(crate) open_count: usize,
-    /// No coordinator here knows the transactions of a mirror topic, and they do not hang.
+    /// Whether the topic is copied from another cluster. No coordinator of this cluster knows its
+    /// transactions, yet they do not hang.
     is_mirror: bool,
 }
 
@@ -94,11 +95,11 @@ struct Owner {
     id: String,
     entry: Entry,
     next: Next,
-    /// The fault that holds its markers.
+    /// The ID of the injected fault that delays its markers, if any.
     held: Option<u64>,
 }
 
-/// Serialized in the format of slot files.
+/// A [`TxnEntry`] that is sent between brokers in its on-disk format.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(from = "TxnEntryFile", into = "TxnEntryFile")]
 struct Entry(TxnEntry);
@@ -118,7 +119,9 @@ impl From<Entry> for TxnEntryFile {
 /// The coordinators' state for the producers of open transactions.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct CoordinatorState {
+    /// The transactional ID that owns each producer ID.
     owners: BTreeMap<i64, Owner>,
+    /// The slots (partitions of coordinator state) that could not be read.
     missing_slots: Vec<SlotGapView>,
     /// The partitions kept changing while they were examined.
     #[serde(skip)]
@@ -138,7 +141,7 @@ impl CoordinatorState {
         for part in parts {
             SlotGapView::merge(&mut coordinators.missing_slots, &part.missing_slots);
             for (pid, owner) in part.owners {
-                // A slot that has just moved may be reported twice.
+                // Two brokers may report a slot that has just moved. The newer entry wins.
                 let age = |owner: &Owner| owner.entry.0.last_update_ms;
                 if coordinators
                     .owners
@@ -156,6 +159,7 @@ impl CoordinatorState {
     pub(crate) fn local(app: &App, pids: &BTreeSet<i64>) -> Self {
         let (views, mut found) = (&*app.txns, BTreeMap::new());
         let record = |found: &mut BTreeMap<_, _>, id: &Arc<str>, entry: &TxnEntry| {
+            // `owed` lists the markers that other brokers have yet to confirm.
             let pending = entry.owed.iter().map(|pending| pending.producer_id.0);
             let previous_pid = entry.prev_pid.map(|pid| pid.0);
             // A match on the current producer ID wins over a previous ID or a pending marker.
@@ -225,7 +229,8 @@ impl CoordinatorState {
         remedies(&txn.standing, &target, held, &views.kafka_address())
     }
 
-    /// Classifies an open transaction by comparing it with its coordinator's state.
+    /// Classifies an open transaction by comparing it with its coordinator's state. The API calls
+    /// this status `standing`.
     pub(crate) fn standing(
         &self,
         snapshot: &PartitionSnapshot,

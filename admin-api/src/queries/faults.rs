@@ -1,4 +1,5 @@
-//! This broker's active faults, including marker holds.
+//! Lists this broker's injected faults. The broker tracks faults on Kafka requests separately from
+//! *holds*, which delay transaction markers; the API shows both as [`Fault`]s.
 
 use crate::app::App;
 use crate::fault::{Fault, FaultRule, Faults};
@@ -12,6 +13,7 @@ impl From<HoldView> for Fault {
             id: hold.number,
             rule: hold_rule(hold.transactional_id),
             since_ms: hold.since_ms,
+            // `orders` counts the writes that the hold has delayed.
             fired: hold.orders,
         }
     }

@@ -1,4 +1,5 @@
-//! An HTTP request that one broker forwards to another, and its response.
+//! An admin HTTP request and its response, serialized so that a broker can forward the request to
+//! the coordinator or partition leader that must handle it.
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -17,7 +18,9 @@ pub(crate) struct ForwardedRequest {
     pub(crate) uri: String,
     pub(crate) headers: Headers,
     pub(crate) body: Vec<u8>,
+    /// The original client's address, for the audit log.
     pub(crate) client: Option<String>,
+    /// Whether the forwarding broker hides record contents, so that the receiver must too.
     #[serde(default)]
     pub(crate) hides_contents: bool,
 }
@@ -43,7 +46,7 @@ pub(crate) fn copy_headers(
 }
 
 impl ForwardedRequest {
-    /// `None` if the request is malformed.
+    /// Runs the request through this broker's routes; `None` if it is malformed.
     pub(crate) async fn serve(self, routes: Router) -> Option<ForwardedResponse> {
         let mut request = Request::builder().method(&*self.method).uri(self.uri);
         for (name, value) in self.headers {

@@ -1,4 +1,5 @@
-//! Reads the consumer groups that this broker coordinates.
+//! Reads the members, offsets and lag of the consumer groups that this broker coordinates, for the
+//! group routes, the metrics and the search for blocked consumers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,6 +34,7 @@ pub(crate) struct Group {
 
 enum Membership {
     Classic(Described),
+    /// The members of a KIP-848 group, and the coordinator, which maps their topic IDs to names.
     Consumer(Arc<Roster>, Groups),
 }
 
@@ -59,7 +61,7 @@ impl Group {
         })
     }
 
-    /// The groups whose id is wanted, except those that cannot be read.
+    /// The groups whose ID passes `is_wanted`, except those that cannot be read.
     pub(crate) fn all(app: &App, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Self>, Problem> {
         let Some(groups) = app.txns.data().groups() else {
             return Ok(Vec::new());
@@ -83,7 +85,7 @@ impl Group {
             })
     }
 
-    /// Producer id, topic and partition of each staged offset.
+    /// Producer ID, topic and partition of each offset that waits for its transaction to end.
     pub(crate) fn staged(&self) -> impl Iterator<Item = (i64, &str, i32)> {
         self.table.staged().iter().flat_map(|(pid, txn)| {
             let topics = txn.offsets.iter();
@@ -220,7 +222,7 @@ fn by_topic(topics: BTreeMap<impl ToString, Vec<i32>>) -> Vec<TopicPartitions> {
         .collect()
 }
 
-/// A group that consumes some of the wanted partitions.
+/// A group that consumes some of the requested partitions.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Reader {
     pub(crate) group: String,
@@ -256,7 +258,7 @@ pub(crate) fn readers(
     Ok(groups.into_iter().filter_map(reader).collect())
 }
 
-/// This broker's part of the list.
+/// The requested page of the groups that this broker coordinates.
 pub(crate) async fn local(app: &App, uri: Uri) -> Result<GroupList, Problem> {
     let select = move |app: &App| {
         let params = Params::read(&uri, &FILTERS)?;

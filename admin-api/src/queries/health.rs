@@ -1,4 +1,5 @@
-//! This broker's failed readiness checks and active faults.
+//! This broker's entry in `/api/v1/health`: its failed or degraded readiness checks, and its
+//! injected faults.
 
 use super::faults;
 use crate::app::App;

@@ -1,5 +1,6 @@
-//! The queries that the routes, the metrics and other brokers share. A `local` function returns
-//! this broker's part of a response, and `remote` requests the parts of the other brokers.
+//! The queries that the routes, the metrics and other brokers share. Each broker knows only what it
+//! coordinates or leads: a `local` function reads this broker's state, and `remote` queries the
+//! other brokers.
 
 pub(crate) mod audit;
 pub(crate) mod detail;

@@ -1,4 +1,4 @@
-//! The end offsets of partitions, consumer lag, and staged offsets.
+//! Collects partition offsets from their leaders, to report topic sizes and consumer lag.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::model::PendingOffset;
 use crate::problem::Problem;
 use crate::views::LedPartition;
 
-/// The available partitions of some topics, each in order.
+/// By topic, the offsets that each available partition's leader reports, sorted by partition.
 #[derive(Debug, Default)]
 pub(crate) struct TopicOffsets(pub(crate) BTreeMap<String, Vec<LedPartition>>);
 
@@ -47,7 +47,8 @@ impl TopicOffsets {
         for (topic, remote) in parts.into_iter().flatten() {
             let all = offsets.0.entry(topic).or_default();
             all.extend(remote);
-            // Two brokers can report a partition that has just moved.
+            // Two brokers can report a partition that has just moved. The higher high watermark
+            // wins.
             all.sort_by_key(|it| (it.partition, -it.high_watermark));
             all.dedup_by_key(|it| it.partition);
         }
@@ -59,6 +60,7 @@ pub(crate) fn lag(offset: i64, end: i64) -> i64 {
     end.saturating_sub(offset).max(0)
 }
 
+/// The offsets from a transaction's TxnOffsetCommit requests, which take effect if it commits.
 pub(crate) fn staged_offsets(txn: &StagedTxn) -> impl Iterator<Item = PendingOffset> {
     txn.offsets.iter().flat_map(|(topic, partitions)| {
         partitions

@@ -1,4 +1,5 @@
-//! Runs and audits a reaper or reconcile pass on this broker.
+//! Runs one pass of a periodic task of the transaction coordinator on demand, so that an operator
+//! need not wait for its timer, and records the result in the audit log.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,14 +12,17 @@ use crate::views::Pass;
 /// The pass to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum PassKind {
+    /// Aborts the transactions that have timed out.
     Reaper,
+    /// Retries the markers of transactions in `PrepareCommit` or `PrepareAbort`.
     Reconcile,
 }
 
-/// A request to run a pass. Every broker runs it on its own slots.
+/// A request to run a pass. Every broker runs it on the transactions that it coordinates.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PassRequest {
     pub(crate) which: PassKind,
+    /// The caller's address, for the audit log.
     pub(crate) who: Option<String>,
     pub(crate) reason: Option<String>,
 }

@@ -1,4 +1,5 @@
-//! Descriptions of, and remedies for, a transaction that holds back a last stable offset.
+//! Text for operators about a transaction that holds back a last stable offset: a description, and
+//! the requests or commands that unblock its consumers.
 
 use serde_json::json;
 
@@ -85,8 +86,8 @@ pub(crate) struct Target<'a> {
     pub(crate) at: Option<(&'a str, i32, i64)>,
 }
 
-/// The remedies for a transaction. `held` is the fault that holds its markers, and `address` is
-/// where Kafka clients connect.
+/// The remedies for a transaction. `hold_id` is the injected fault that delays its markers, if any,
+/// and `address` is where Kafka clients connect.
 pub(crate) fn remedies(
     standing: &str,
     txn: &Target<'_>,

@@ -1,5 +1,5 @@
-//! Queries to the other brokers of the cluster. Each broker responds for what it owns (`peers`),
-//! and the broker that received the client's request merges the parts.
+//! Admin queries to the other brokers of the cluster. Each broker responds for what it coordinates
+//! or leads (`peers`), and the broker that received the client's request merges the responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,39 +14,45 @@ use super::search::Search;
 use super::traces::TraceQuery;
 use crate::app::App;
 
-/// How long a read waits for another broker before it continues without that broker's part.
+/// How long a read waits for another broker before it continues without that broker's response.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The timeout of a forwarded request or a pass, which needs the other broker's response.
+/// The timeout of [`Query::Http`] and [`Query::Run`], which need the other broker's response.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// A query to another broker. The variant names are part of the wire format.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Query {
     Http(ForwardedRequest),
-    /// The page that this URI asks for.
+    /// The page of transactional IDs that this URI requests.
     Transactions(String),
+    /// The page of the audit log that this URI requests.
     Audit(String),
     /// The transactional ids of these producers.
     Owners(BTreeSet<i64>),
     /// These partitions, with any open transaction of this producer.
     Partitions(Vec<(String, i32)>, i64),
-    /// The offsets that this producer has staged in these groups.
+    /// The pending TxnOffsetCommit offsets of this producer in these groups.
     Staged(Vec<String>, i64),
+    /// The transactions that block consumers.
     Stuck(Search),
-    /// The producers that have staged offsets for the partitions of a search.
+    /// The producers with pending TxnOffsetCommit offsets for the partitions of a search.
     Stagers(Search),
     /// The groups that consume these partitions.
     Readers(BTreeMap<String, BTreeSet<i32>>),
-    /// The offsets of these topics.
+    /// The start and end offsets of the partitions of these topics.
     Ends(BTreeSet<String>),
+    /// The page of groups that this URI requests.
     Groups(String),
-    /// Counts, and outcomes up to this time.
+    /// Transaction counts, and recent commits and aborts up to this time.
     Summary(i64),
+    /// When a transaction wrote to its partitions and groups.
     Traces(TraceQuery),
-    /// Transitions from a cursor on, or else from this sequence number.
+    /// Transaction state transitions, from each broker's sequence number or else from a default.
     Events(BTreeMap<i32, u64>, u64),
     Health,
+    /// Runs a periodic task of the transaction coordinator now.
     Run(PassRequest),
 }
 
@@ -80,7 +86,7 @@ impl App {
         serde_json::from_str(&response).map_err(|_| "it is starting or overloaded".to_owned())
     }
 
-    /// The parts of the other brokers, and the brokers whose part is missing.
+    /// Queries all other live brokers. Returns their responses, and the IDs of those that failed.
     pub(crate) async fn query_peers<T: DeserializeOwned>(
         &self,
         query: Query,

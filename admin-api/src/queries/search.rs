@@ -1,4 +1,5 @@
-//! The filters of a search for transactions that block consumers.
+//! The filters of a search for transactions that block consumers (`stuck`). They are sent to every
+//! broker, which applies them to its own partitions and transactions.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +15,14 @@ pub(crate) struct Search {
     pub(crate) transactional_id: Option<String>,
     pub(crate) topic: Option<String>,
     pub(crate) partition: Option<i32>,
-    /// If the search names a topic or partition, the producers that have staged an offset for it.
+    /// If the search names a topic or partition, the producers with a pending TxnOffsetCommit
+    /// offset for it. They block its consumers even if they wrote no record there.
     pub(crate) stagers: Option<BTreeSet<i64>>,
 }
 
 impl Search {
-    /// The number of wanted partitions in the cluster, and of those that this broker serves.
+    /// The number of matching partitions in the cluster, and of those that this broker leads.
+    /// Comparing the totals shows how many partitions no broker searched.
     pub(super) fn count(&self, app: &App) -> (usize, usize) {
         let (data, mut all, mut served) = (app.txns.data(), 0, 0);
         for name in data.topic_names() {

@@ -1,6 +1,7 @@
 //! Finds the transactions that block consumers. Each broker reports those that are open on its
-//! partitions and those that it coordinates with staged offsets; the parts are merged by
-//! transaction, and then the groups that read their partitions are added.
+//! partitions, and those that it coordinates with offsets staged by TxnOffsetCommit. The responses
+//! are merged into one [`Finding`] per transaction, and then the groups that read its partitions
+//! are added.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,9 +21,9 @@ use crate::model::{
 };
 use crate::problem::Problem;
 
-/// Producers that one broker examines.
+/// Maximum producers that one broker examines.
 const PRODUCERS_MAX: usize = 1000;
-/// Findings that are listed, and partitions and groups of each.
+/// Maximum findings listed, and maximum partitions and groups of each.
 const LISTED_MAX: usize = 100;
 
 /// One broker's findings.
@@ -30,16 +31,17 @@ const LISTED_MAX: usize = 100;
 pub(crate) struct BrokerFindings {
     findings: Vec<Finding>,
     truncated: bool,
+    /// The slots (partitions of coordinator state) that the broker could not read.
     missing_slots: Vec<SlotGapView>,
     /// Partitions with a hanging transaction, including those that are not listed.
     pub(crate) hanging: usize,
-    /// The wanted partitions that the broker serves. Older brokers do not send it.
+    /// The number of matching partitions that the broker leads. Older brokers do not send it.
     #[serde(default)]
     searched: Option<usize>,
 }
 
-/// Keeps the producers at a last stable offset first, then those that have been silent longest.
-/// Returns whether any transaction is left out.
+/// Keeps at most [`PRODUCERS_MAX`] producers: first those at a last stable offset, then those that
+/// have been idle longest. Returns whether any transaction is omitted.
 fn limit_producers(snapshots: &mut [PartitionSnapshot]) -> bool {
     let mut ranks: BTreeMap<i64, (bool, i64)> = BTreeMap::new();
     for (position, open) in snapshots
@@ -96,6 +98,7 @@ fn partition_findings(
     let mut found = BTreeMap::new();
     for (index, snapshot) in snapshots.iter().enumerate() {
         for open in &snapshot.open {
+            // A hanging transaction is aborted per partition, so each gets its own finding.
             let hanging_partition =
                 (coordinators.standing(snapshot, open) == "hanging").then_some(index);
             let entry = found.entry((open.pid, hanging_partition));
@@ -125,6 +128,7 @@ fn group_finding(app: &App, txn: Transaction) -> Finding {
         _ => "deciding",
     };
     let (id, address) = (Some(&*txn.transactional_id), app.txns.kafka_address());
+    // A hold is an injected fault that delays markers.
     let hold = app.txns.holds().into_iter().find(|hold| hold.holds(id));
     let target = Target {
         id,
@@ -159,7 +163,7 @@ fn group_finding(app: &App, txn: Transaction) -> Finding {
     }
 }
 
-/// Merges the findings of each transaction and keeps the oldest. Returns whether any are left out.
+/// Merges the findings of each transaction and keeps the oldest. Returns whether any are omitted.
 fn merge(findings: &mut Vec<Finding>) -> bool {
     let mut merged: BTreeMap<_, Finding> = BTreeMap::new();
     for one in findings.drain(..) {
@@ -202,6 +206,7 @@ pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, P
         let hanging = findings.iter().filter(|it| it.cause == "hanging").count();
         let (source, mut staging) = (Source::owner(&*app.txns), BTreeMap::new());
         let gaps = app.txns.visit_active(&mut |id, entry| {
+            // `owed` lists the markers and offset commits that other brokers have yet to confirm.
             let mut pending = entry
                 .owed
                 .iter()
@@ -212,6 +217,7 @@ pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, P
                 stagers.is_none_or(|it| it.contains(&entry.pid.0)) && search.matches_id(Some(id));
             if has_groups && is_wanted && is_active(reported_state(entry)) {
                 staging.insert((entry.start_ms, id.clone()), entry.clone());
+                // One extra entry lets `merge` detect truncation.
                 if staging.len() > LISTED_MAX + 1 {
                     staging.pop_last();
                 }
@@ -232,7 +238,7 @@ pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, P
     .await
 }
 
-/// The producers with a staged offset for a wanted partition, in the groups of this broker.
+/// The producers with a staged offset for a matching partition, in the groups of this broker.
 pub(crate) fn staging_producers(app: &App, search: &Search) -> Result<BTreeSet<i64>, Problem> {
     let groups = Group::all(app, |_| true)?;
     let staged = groups.iter().flat_map(Group::staged);

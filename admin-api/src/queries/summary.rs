@@ -1,4 +1,5 @@
-//! Counts this broker's transactions and their recent outcomes.
+//! Counts this broker's transactions by state, and their recent commits and aborts, for the summary
+//! route and the metrics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ const INTERVAL_MS: i64 = 5_000;
 
 const INTERVALS: i64 = 60;
 
-/// One pass over the transactional ids of this broker.
+/// Statistics from one scan of the transactional IDs that this broker coordinates.
 #[derive(Default)]
 pub(crate) struct TxnStats {
     counts: [usize; TxnState::ALL.len()],
@@ -22,8 +23,10 @@ pub(crate) struct TxnStats {
     pub(crate) oldest: Option<(Arc<str>, TxnEntry)>,
     /// The earliest last change of a decided transaction that is not complete.
     pub(crate) prepared_since_ms: Option<i64>,
-    /// For each other broker: its unconfirmed queue entries, and when the oldest was queued.
+    /// For each other broker: how many transactions wait for it to confirm their markers
+    /// (`TxnEntry::owed`), and since when the oldest has waited.
     pub(crate) queued: BTreeMap<i32, (usize, i64)>,
+    /// The slots (partitions of coordinator state) that this broker could not read.
     pub(crate) gaps: Vec<SlotGapView>,
 }
 
@@ -66,7 +69,7 @@ impl TxnStats {
     }
 }
 
-/// This broker's part, with intervals up to the one that contains `now_ms`.
+/// This broker's summary, with intervals up to the one that contains `now_ms`.
 pub(crate) fn local(app: &App, now_ms: i64) -> Summary {
     let (stats, source) = (TxnStats::collect(app), Source::owner(&*app.txns));
     let first = now_ms / INTERVAL_MS - INTERVALS + 1;

@@ -1,4 +1,5 @@
-//! Filters, sorts and paginates the list of transactional ids.
+//! Filters, sorts and paginates the list of transactional IDs. Each broker builds a page of the IDs
+//! that it coordinates, and the pages are merged. The event stream uses the same filters.
 
 use std::collections::BTreeMap;
 
@@ -152,6 +153,7 @@ impl Filter {
     }
 
     fn matches(&self, id: &str, entry: &TxnEntry, now_ms: i64) -> bool {
+        // While other brokers have markers to write, match the transaction that those belong to.
         let pending = entry.is_gated().then(|| view_of(entry));
         let (pid, partitions, groups) = match &pending {
             Some(shown) => (shown.pid, &shown.partitions, &shown.groups),
@@ -186,6 +188,7 @@ fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
     let is_local = filter.coordinator.is_none_or(|wanted| wanted == broker);
     let mut page = Page::new(filter.page.clone());
     let mut by_state = BTreeMap::new();
+    // `gaps` are the slots (partitions of coordinator state) that could not be read.
     let gaps = views.visit(&mut |id, entry| {
         if is_local && filter.matches(id, entry, now_ms) {
             let state = reported_state(entry);
@@ -212,7 +215,7 @@ fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
     }
 }
 
-/// This broker's part of the list.
+/// The requested page of the IDs that this broker coordinates.
 pub(crate) async fn local(app: &App, uri: Uri) -> Result<TransactionList, Problem> {
     app.run_blocking(move |app| {
         Ok(select(

@@ -1,5 +1,6 @@
-//! Actions on transactions: abort, and the reaper and reconcile passes. They are audited, including
-//! dry runs and rejected aborts.
+//! Routes that change transactions: abort one, abort all that have timed out (a *reaper* pass), or
+//! retry pending markers (a *reconcile* pass). All are audited, including dry runs and rejected
+//! aborts.
 
 use std::collections::BTreeSet;
 
@@ -218,7 +219,7 @@ impl Abort {
             Err(TxnError::CoordinatorNotAvailable) if is_decided(entry, after.as_ref()) => {
                 Ok(("deciding", after))
             }
-            // Whether the abort was written is unknown until the slot is reloaded.
+            // Whether the abort was written is unknown until the coordinator reloads its state.
             Err(TxnError::CoordinatorNotAvailable) if !is_known => Err(Problem::later(
                 "the outcome of the abort is unknown; check the state of the transaction",
             )),
@@ -266,7 +267,7 @@ fn rejection(app: &App, error: TxnError) -> Problem {
 }
 
 async fn plan(app: &App, entry: &TxnEntry) -> AbortPlan {
-    // An overloaded broker must still abort.
+    // The partition states are only informative, so failing to read them must not stop the abort.
     let (states, _) = partitions_of(app, &view_of(entry))
         .await
         .unwrap_or_default();

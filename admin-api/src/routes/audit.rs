@@ -1,4 +1,5 @@
-//! The audit log.
+//! The route of the audit log, which records who aborted a transaction, triggered a pass of a
+//! periodic coordinator task, or changed an injected fault.
 
 use axum::extract::State;
 use axum::http::Uri;

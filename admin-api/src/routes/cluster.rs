@@ -1,4 +1,5 @@
-//! The brokers of the cluster: what they own, their health, and their configuration.
+//! Routes about brokers: their health, their configuration, and the slots (partitions of
+//! coordinator state) and shards (sets of topic partitions) that each owns.
 
 use axum::Json;
 use axum::extract::State;

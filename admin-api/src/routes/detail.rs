@@ -1,4 +1,5 @@
-//! One transactional id, with the state of its transaction on each partition and group.
+//! The route for one transactional ID. Its `ETag` lets an operator abort exactly the transaction
+//! that was inspected.
 
 use axum::Json;
 use axum::extract::State;
@@ -35,8 +36,8 @@ pub(crate) async fn one(
     let entry = find(&app, &id)?;
     let source = Source::owner(&*app.txns);
     let transaction = Transaction::of(&*app.txns, &source, &id, &entry);
-    // Include partitions whose markers other brokers have yet to write, even if the slot has moved
-    // on.
+    // Include partitions whose markers other brokers have yet to write, even if the stored state is
+    // already complete.
     let shown = view_of(&entry);
     let (partition_states, partitions_missing) = partitions_of(&app, &shown).await?;
     let etag = HeaderValue::from_str(&transaction.etag).ok();
@@ -46,6 +47,7 @@ pub(crate) async fn one(
         partition_states,
         partitions_missing,
         staged: groups_of(&app, &shown).await,
+        // The entry in the format of the coordinator's state file, without unknown fields.
         slot_entry: serde_json::json!(TxnEntryFile::of(&entry, &Extra::new())),
     };
     let mut response = Json(detail).into_response();

@@ -1,5 +1,5 @@
-//! State transitions as server-sent events. A stream pulls from each broker's bounded buffer when
-//! its client is ready for more, so no transaction waits for a reader.
+//! Transaction state transitions as server-sent events. A stream pulls from each broker's bounded
+//! buffer when its client is ready for more, so no transaction waits for a reader.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ use crate::queries::remote::Query;
 use crate::queries::transactions::Filter;
 use crate::tokens::Grant;
 
-/// Open streams. Together with other requests they must leave connections for the probes.
+/// Maximum open streams. Together with other requests they must leave connections for the health
+/// probes.
 pub(crate) const STREAMS_MAX: usize = 16;
 const POLL: Duration = Duration::from_millis(100);
 /// Polls without an event after which a comment keeps the connection open.
@@ -41,6 +42,7 @@ const FILTERS: [&str; 9] = [
     "group",
 ];
 
+/// Parses an event ID: a comma-separated list of `BROKER:NEXT_SEQUENCE_NUMBER`.
 fn parse(id: &str) -> Option<Cursor> {
     let one = |part: &str| {
         let (broker, next) = part.split_once(':')?;
@@ -61,7 +63,7 @@ struct Stream {
     app: App,
     filter: Filter,
     cursor: Cursor,
-    /// The first chunk.
+    /// Any replayed events and the `ready` event, until they are sent.
     start: Option<String>,
     is_finished: bool,
     connection: Option<Arc<ConnectionState>>,

@@ -1,4 +1,6 @@
-//! Fault injection routes. They require `--enable-faults`.
+//! Routes that inject faults, for testing clients. They require `--enable-faults`. A `hold-markers`
+//! fault (a *hold*) delays transaction markers, and is managed separately from the faults on Kafka
+//! requests.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,5 @@
-//! Consumer groups and their members.
+//! Routes for consumer groups. The list is merged from one page per broker, because each broker
+//! knows only the groups that it coordinates.
 
 use axum::Json;
 use axum::extract::State;

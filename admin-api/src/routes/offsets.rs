@@ -1,4 +1,5 @@
-//! The committed and staged offsets of a group.
+//! The route for a group's offsets: the committed ones with their lag, and those that are *staged*
+//! by TxnOffsetCommit until their transaction ends.
 
 use axum::extract::State;
 use axum::http::Uri;
@@ -43,6 +44,8 @@ pub(crate) async fn offsets(
         .run_blocking(move |app| page(app, group, &request_uri))
         .await??;
     let key = |one: &GroupOffset| (one.topic.clone(), one.partition);
+    // Fill in the lag of partitions that other brokers lead. Only their end offsets are needed, so
+    // the producer ID is -1 (none).
     let unknown = page.offsets.iter().filter(|one| one.lag.is_none());
     let remote = remote_states(&app, unknown.map(key).collect(), -1).await;
     for one in &mut page.offsets {

@@ -1,4 +1,5 @@
-//! A partition: its last stable offset, producers, aborted transactions and records.
+//! Routes that inspect one partition on its leader: its last stable offset (LSO), producers,
+//! aborted transactions and records.
 
 use axum::extract::State;
 use axum::http::Uri;
@@ -204,7 +205,7 @@ pub(crate) async fn records(
         view.high_watermark
     };
     let (mut records, mut next) = (Vec::new(), offset.max(view.log_start));
-    // `read_committed` may skip all that one read returns.
+    // `read_committed` may filter out every record of a read, so try a few reads to fill the page.
     for _ in 0..4 {
         let wanted = if only_committed { RECORDS_MAX } else { limit };
         let read = app

@@ -1,4 +1,6 @@
-//! Files that brokers write for each other: marker queues, fences, blocks of producer ids.
+//! Routes that show operators the coordination files in the shared data directory: transaction
+//! markers queued for other brokers, fenced producer epochs, and reserved producer IDs. Numbers in
+//! sort keys are zero-padded, because the keys compare as text.
 
 use axum::Json;
 use axum::extract::State;
@@ -39,6 +41,7 @@ pub(crate) async fn marker_queue(State(app): State<App>, uri: Uri) -> Result<Res
         let mut confirmed = 0;
         let found = found.into_iter();
         for entry in found.filter(|entry| wanted.is_none_or(|wanted| wanted == entry.to.0)) {
+            // `done` holds the transaction's sequence number once its markers are confirmed.
             confirmed += usize::from(entry.done.is_some());
             let (pid, epoch, done) = (entry.pid.0, entry.epoch.0, entry.done);
             let sort_key = format!("{pid:020} {epoch:06} {:021}", done.map_or(0, |seq| seq + 1));

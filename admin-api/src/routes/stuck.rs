@@ -1,4 +1,4 @@
-//! Transactions that block consumers, and the abort of a hanging one.
+//! Routes that find the transactions that block consumers, and that abort a hanging one (KIP-664).
 
 use axum::Json;
 use axum::extract::State;
@@ -16,7 +16,7 @@ use crate::queries::explain::explain;
 use crate::queries::search::Search;
 use crate::queries::stuck::find;
 
-/// Healthy transactions hold partitions back too, but briefly.
+/// The default minimum age. Healthy transactions block consumers too, but briefly.
 const MIN_AGE_MS: i64 = 5_000;
 
 /// List the transactions that block `read_committed` consumers, with causes and remedies.
@@ -150,7 +150,7 @@ pub(crate) async fn abort(
     app.run_to_completion(audited).await?.map(Json)
 }
 
-/// The producer's state is read before the coordinators are asked, and the marker is written only
+/// The producer's state is read before the coordinators are queried, and the marker is written only
 /// if that state is unchanged. So the marker cannot end records that a coordinator may commit.
 async fn abort_hanging(
     app: &App,

@@ -1,4 +1,5 @@
-//! Counts and recent outcomes of all transactions.
+//! The route that sums every broker's transaction counts and recent outcomes, for the console's
+//! overview.
 
 use axum::Json;
 use axum::extract::State;
@@ -22,6 +23,7 @@ use crate::queries::summary::local;
 )]
 pub(crate) async fn summary(State(app): State<App>, uri: Uri) -> ApiResult<Summary> {
     Params::read(&uri, &[])?;
+    // All brokers use this time, so that their intervals line up.
     let now_ms = app.txns.now_ms();
     let others = app.query_peers::<Summary>(Query::Summary(now_ms));
     let (all, (parts, _)) = tokio::join!(app.run_blocking(move |app| local(app, now_ms)), others);
@@ -38,6 +40,7 @@ pub(crate) async fn summary(State(app): State<App>, uri: Uri) -> ApiResult<Summa
         }
         let both = all.oldest.into_iter().chain(part.oldest);
         all.oldest = both.min_by_key(|it| it.start_ms);
+        // A slot (a partition of coordinator state) is missing only if no broker could read it.
         SlotGapView::merge(&mut all.missing_slots, &part.missing_slots);
     }
     Ok(Json(all))

@@ -1,5 +1,6 @@
-//! The timeline of one transaction: the coordinator's history, and what its partitions and groups
-//! remember.
+//! The route for the timeline of one transaction, with a swimlane ([`Lane`]) per partition and
+//! group. The state transitions come from the coordinator's history, and each lane's write times (a
+//! [`Trace`]) from its leader or group coordinator.
 
 use axum::Json;
 use axum::extract::State;
@@ -36,8 +37,8 @@ fn lanes<'a>(
     (lanes, count)
 }
 
-/// The timeline without the times of its lanes, and the producer id. `entry` is given if its
-/// transaction is the wanted one; `lines` are that transaction's transitions.
+/// The timeline without the times of its lanes, and the producer ID. `entry` is set if `txn_seq` is
+/// the ID's latest transaction; `lines` are the transitions of `txn_seq`.
 fn outline(
     source: Source,
     txn_seq: u64,
@@ -77,6 +78,7 @@ fn outline(
     let timeline = Timeline {
         source,
         txn_seq,
+        // A transaction stays active until other brokers have confirmed its markers.
         active: completed.is_none() && state.is_some_and(is_active)
             || entry.is_some_and(TxnEntry::is_gated),
         start_ms: start_ms.or(decided.or(completed).map(|it| it.ts))?,
@@ -114,7 +116,7 @@ pub(crate) async fn timeline(
     let entry = find(&app, &id)?;
     let txn_seq = requested_seq.unwrap_or(entry.txn_seq);
     let history = app.txns.history(&id).await.map_err(Problem::later)?;
-    // An id that expired and came back counts its transactions from the start again.
+    // An ID that is reused after it expired numbers its transactions from the start again.
     let since_expiry = history.lines.rsplit(|line| line.cause == "expired").next();
     let lines = since_expiry
         .into_iter()

@@ -1,4 +1,5 @@
-//! Topics and the offsets of their partitions.
+//! Routes for topics. Every broker knows all topics, but each partition's offsets
+//! ([`LedPartition`]) must be fetched from its leader.
 
 use axum::extract::State;
 use axum::http::Uri;

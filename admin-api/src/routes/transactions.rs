@@ -1,4 +1,5 @@
-//! Transactional ids: their list, and the history of one.
+//! Routes that list transactional IDs, and that page through the state transitions of one ID. The
+//! broker logs each transition as a [`HistoryLine`].
 
 use axum::extract::State;
 use axum::http::Uri;

@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 use super::record::Record;
 use crate::problem::{NoPartition, Problem};
 
-/// The data of one broker. By default it has none. `at` is a topic and a partition.
+/// The data of one broker. The default methods return none, so that `()` can stand in for it.
 #[allow(unused_variables, reason = "the defaults ignore their arguments")]
 pub trait DataViews: Send + Sync {
     /// The names of all topics of the cluster, in order.
@@ -28,7 +28,7 @@ pub trait DataViews: Send + Sync {
         Err(NoPartition::UnknownTopic)
     }
 
-    /// The partitions of a topic that this broker serves, in order.
+    /// The partitions of a topic that this broker leads, in order.
     fn led(&self, topic: &str) -> Vec<LedPartition> {
         Vec::new()
     }
@@ -53,7 +53,8 @@ pub trait DataViews: Send + Sync {
         Box::pin(async { Err(Problem::no_such("this broker does not show records")) })
     }
 
-    /// Writes an abort marker, unless the producer's state on the partition is no longer `seen`.
+    /// Writes an abort marker, unless the producer's state on the partition is no longer
+    /// `expected`.
     fn abort_hanging(
         &self,
         at: (&str, i32),
@@ -68,23 +69,24 @@ pub trait DataViews: Send + Sync {
         Vec::new()
     }
 
-    /// The value with which the broker was started.
+    /// The value of a broker config at startup.
     fn setting(&self, key: &str) -> Option<String> {
         None
     }
 
-    /// The buffered transitions from sequence number `from` on, and the number of the next one.
-    /// `None` once the broker stops.
+    /// The buffered transaction state transitions from sequence number `from` on, and the number of
+    /// the next one. `None` once the broker stops.
     fn events(&self, from: u64) -> Option<(Vec<HistoryLine>, u64)> {
         None
     }
 
-    /// Recent seconds since the Unix epoch, each with its commits and aborts.
+    /// For each recent second since the Unix epoch, the number of transaction commits and aborts.
     fn outcomes(&self) -> Vec<(i64, [u64; 2])> {
         Vec::new()
     }
 
-    /// The time since each poll of other brokers' files last succeeded.
+    /// For each kind of file that other brokers write for this one, the time since it was last
+    /// polled successfully.
     fn poll_ages(&self) -> Vec<(&'static str, Duration)> {
         Vec::new()
     }

@@ -116,13 +116,13 @@ pub struct Bounds {
 pub struct HistoryView {
     /// Transitions, oldest first.
     pub lines: Vec<HistoryLine>,
-    /// The number of unreadable lines and files in its slot.
+    /// The number of unreadable lines and files in the history, which several IDs share.
     pub unreadable: usize,
     /// The number of transitions, of any ID, that were dropped since startup.
     pub lost: u64,
 }
 
-/// The result of a reaper or reconcile pass.
+/// The result of one run of [`TxnViews::reap`] or [`TxnViews::reconcile`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Pass {
     /// The IDs whose transactions it completed.
@@ -147,7 +147,7 @@ pub struct HoldView {
 }
 
 impl HoldView {
-    /// Whether the markers of an id are held; `None` for a transaction without one.
+    /// Whether this hold covers a transactional ID; `None` for a transaction without one.
     pub(crate) fn holds(&self, id: Option<&str>) -> bool {
         let held = self.transactional_id.as_deref();
         held.is_none() || held == id
@@ -162,7 +162,7 @@ pub type Responder = dyn Fn(String) -> BoxFuture<'static, String> + Send + Sync;
 
 /// The cluster that this broker is part of.
 pub trait ClusterViews: Send + Sync {
-    /// Its members and owners.
+    /// This broker's view of the members and their assignments.
     fn node(&self) -> &ClusterNode;
     /// The live brokers that this one cannot reach, and why.
     fn unreachable(&self) -> BTreeMap<i32, String>;
@@ -200,7 +200,7 @@ pub trait TxnViews: Send + Sync + 'static {
     /// # Errors
     /// If the pattern is invalid.
     fn id_pattern(&self, pattern: &str) -> Result<IdPattern, String>;
-    /// The slot of a transactional id.
+    /// The slot that an ID hashes to: the equivalent of its `__transaction_state` partition.
     fn slot_of(&self, id: &str) -> u32;
     /// Visits every ID that this broker coordinates. Returns the slots that it could not read.
     fn visit(&self, visitor: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap>;
@@ -241,14 +241,14 @@ pub trait TxnViews: Send + Sync + 'static {
     /// If they cannot be read.
     fn group(&self, group: &str) -> Result<Option<Arc<OffsetTable>>, GroupError>;
 
-    /// The fences that brokers have published.
+    /// The lowest accepted producer epochs that each broker has published.
     fn fences(&self) -> BoxFuture<'_, Result<Vec<BrokerFile<FencesFile>>, String>>;
     /// The markers that are queued for brokers, and how many more there are.
     fn marker_queue(&self) -> BoxFuture<'_, Result<(Vec<QueuedMarkers>, usize), String>>;
     /// The producer ids that brokers have reserved.
     fn id_blocks(&self) -> BoxFuture<'_, Result<Vec<BrokerFile<IdBlockFile>>, String>>;
 
-    /// Aborts transaction `txn_seq` of `session` (producer ID and epoch), as a timeout would.
+    /// Aborts transaction number `txn_seq` of this producer ID and epoch, as a timeout would.
     fn abort<'a>(
         &'a self,
         id: &'a str,
@@ -260,7 +260,7 @@ pub trait TxnViews: Send + Sync + 'static {
     /// Completes the transactions that are decided.
     fn reconcile(&self) -> BoxFuture<'_, Pass>;
 
-    /// Holds the markers of an id, or of all; `None` if there are too many holds.
+    /// Injects a fault that delays the markers of one ID, or of all; `None` if there are too many.
     fn hold(&self, transactional_id: Option<&str>) -> Option<HoldView>;
     /// Releases a hold and triggers the writes that it held. Returns whether the hold existed.
     fn release(&self, number: u64) -> bool;
@@ -272,7 +272,7 @@ pub trait TxnViews: Send + Sync + 'static {
         None
     }
 
-    /// With `None`, the API responds for this broker alone.
+    /// The cluster. With `None`, the API responds for this broker alone.
     fn cluster(&self) -> Option<&dyn ClusterViews> {
         None
     }

@@ -1,4 +1,5 @@
-//! Records, truncated to a size that is safe to show.
+//! Records as the admin API returns them. Keys, values and headers are truncated to bound the size
+//! of a response.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

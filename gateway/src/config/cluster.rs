@@ -1,4 +1,4 @@
-//! How this broker takes part in a cluster.
+//! The settings for running several brokers on one shared data directory (the volume).
 
 use std::time::Duration;
 
@@ -8,12 +8,15 @@ use super::{ConfigError, Endpoint, Settings, interval};
 /// The checked values of the cluster's keys.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterConfig {
+    /// The minimum number of shards: the sets of partitions that move between brokers as a unit.
     pub(crate) shards: u32,
+    /// The bind address and the advertised address for inter-broker connections.
     pub(crate) peer_listen: Option<Endpoint>,
     pub(crate) peer_advertised: Option<Endpoint>,
     pub(crate) heartbeat_interval: Duration,
     pub(crate) session_timeout: Duration,
     pub(crate) rebalance: bool,
+    /// Whether to accept NFS mount options with which a failover can lose records.
     pub(crate) allows_unsafe_mount: bool,
 }
 
@@ -37,6 +40,7 @@ impl ClusterConfig {
             peer_listen: endpoint("peer.listen")?,
             peer_advertised,
             heartbeat_interval,
+            // One late heartbeat must not cause a failover.
             session_timeout: session_timeout.max(3 * heartbeat_interval),
             rebalance: settings.is("auto.leader.rebalance.enable"),
             allows_unsafe_mount: settings.is("volume.allow.unsafe.mount"),

@@ -53,6 +53,7 @@ pub(super) fn cleaner(settings: &Settings) -> Result<CleanerConfig, ConfigError>
         enable: settings.is("log.cleaner.enable"),
         backoff: Duration::from_millis(settings.number("log.cleaner.backoff.ms")?),
         dedupe_bytes: settings.number("log.cleaner.dedupe.buffer.size")?,
+        // Kafka's default, the largest double, saturates to `u64::MAX` and means no limit.
         bytes_per_second: NonZeroU64::new(rate).filter(|_| rate < u64::MAX),
     })
 }

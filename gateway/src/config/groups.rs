@@ -1,4 +1,4 @@
-//! The settings of groups, and the configs that a single group may have.
+//! Parses the group coordinator's broker configs, and validates per-group overrides against them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +14,7 @@ const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 const ASSIGNORS: &str = "group.consumer.assignors";
 
 pub(super) fn groups(settings: &Settings) -> Result<GroupConfig, ConfigError> {
+    // Called only to validate the `group.consumer.*` keys at startup.
     consumer(settings)?;
     let min_session_timeout_ms = settings.number("group.min.session.timeout.ms")?;
     let max_session_timeout_ms = settings.number("group.max.session.timeout.ms")?;
@@ -85,6 +86,7 @@ pub(crate) fn consumer(settings: &Settings) -> Result<ConsumerConfig, ConfigErro
         }
     };
     let names = settings.get(ASSIGNORS).value;
+    // A name with a dot is a custom Java class, which only causes a warning.
     if entries(&names).any(|it| assignor(it).is_none() && !it.contains('.')) {
         return Err(settings.invalid_value(ASSIGNORS, "a list of uniform and range"));
     }
@@ -128,7 +130,7 @@ pub(crate) fn broker_keys(name: &str) -> [String; 3] {
     ["", "min.", "max."].map(|bound| format!("group.consumer.{bound}{name}"))
 }
 
-/// The error completes "must be".
+/// Checks a value of `Timing::CONFIGS[index]`. The error text completes "must be".
 fn check_bounds(config: &ConsumerConfig, index: usize, value: u32) -> Result<(), String> {
     let (bounds, [_, min, max]) = (&config.bounds[index], broker_keys(Timing::CONFIGS[index]));
     let (from, to) = (bounds.start(), bounds.end());

@@ -1,4 +1,5 @@
-//! Families of Kafka's keys that have no effect here, and reasons that several keys share.
+//! Why Fencepost ignores some Kafka broker configs. They are accepted so that an existing
+//! `server.properties` works, and these reasons appear in startup warnings and in the docs.
 
 pub(super) const NO_THREADS: &str = "Fencepost runs one worker thread per CPU core";
 const KAFKA_FORMAT_ONLY: &str = "it applies only to Kafka's log file format";
@@ -7,7 +8,8 @@ pub(super) const NO_REPLICATION: &str = "Fencepost does not replicate partitions
 pub(super) const UNSUPPORTED: &str =
     "it is not supported; if it could affect who is admitted, the broker does not start";
 
-/// Families of keys that are known and have no effect, by prefix.
+/// Prefixes of ignored keys, each with its reason. The first match applies, unless the key has its
+/// own row in `keys`.
 pub(super) const FAMILIES: &[(&str, &str)] = &[
     (
         "log.roll.jitter.",

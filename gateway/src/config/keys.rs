@@ -1,6 +1,6 @@
-//! The one table of keys: parsing, `docs/configuration.md` and the warnings come from it.
+//! The table of broker config keys, which drives validation, warnings and `docs/configuration.md`.
 //!
-//! Kafka's keys keep Kafka's names, and its defaults unless the row says otherwise.
+//! Kafka's keys keep Kafka's names, and its defaults unless the description states otherwise.
 
 mod cluster;
 mod compaction;

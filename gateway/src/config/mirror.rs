@@ -1,4 +1,5 @@
-//! Mirror topics in the configuration: who may manage them, and how their configs may change.
+//! The configs of mirror topics, which `fencepost mirror` fills from another cluster until they are
+//! *promoted* to ordinary topics: which hosts may manage them, and how their configs may change.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -35,7 +36,8 @@ pub(crate) fn is_mirror_config(name: &str) -> bool {
     CONFIGS.contains(&name)
 }
 
-/// Carries the mirror configs of a topic over a change, which can only promote a mirror.
+/// Adds the mirror configs in `before` that `after` omits, so that a config change cannot remove
+/// them. Rejects changing the source, and promoting a topic that has none.
 pub(crate) fn preserve_mirror_configs(
     before: &Configs,
     mut after: Configs,

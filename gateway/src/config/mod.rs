@@ -80,7 +80,7 @@ pub struct Config {
     pub admin_token: Option<admin_api::Token>,
     /// `enable.faults`.
     pub enable_faults: bool,
-    /// `log.dirs`: the volume.
+    /// `log.dirs`: the data directory, which the brokers of a cluster share.
     pub data_dir: PathBuf,
     /// `index.dir`.
     pub index_dir: PathBuf,
@@ -122,6 +122,7 @@ impl Config {
         if cluster_id.len() > 255 || cluster_id.contains(char::is_control) {
             return Err(settings.invalid_value("cluster.id", "at most 255 printable characters"));
         }
+        // These two are only validated; the modules that use them parse them again.
         ClusterConfig::new(settings)?;
         mirror::allowed_hosts(settings)?;
         let (store, data_dir) = store::parse(settings)?;
@@ -149,6 +150,7 @@ impl Config {
             journal_segment_bytes: settings.number("journal.segment.bytes")?,
             reserve: match settings.number::<i64>("journal.reserved.bytes")? {
                 0 => Reserve::None,
+                // -1 reserves a fraction of the file system.
                 bytes => u64::try_from(bytes).map_or(Reserve::Part, Reserve::Bytes),
             },
             broker,
@@ -239,6 +241,7 @@ fn broker(settings: &Settings, log_dir: String) -> Result<BrokerConfig, ConfigEr
             timestamp_before_max_ms: settings.number("log.message.timestamp.before.max.ms")?,
             timestamp_after_max_ms: settings.number("log.message.timestamp.after.max.ms")?,
             compact: compaction::has_policy(settings, "compact"),
+            // Whether compressed batches are decompressed for validation.
             unpack: settings.get("validate").value == "full",
             delete: compaction::has_policy(settings, "delete"),
             retention: retention::rules(settings)?,

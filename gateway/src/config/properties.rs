@@ -3,7 +3,7 @@
 /// What Java counts as white space here.
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
-/// The entries of a file, with the number of the line that each starts on.
+/// Parses a file into the starting line number, key and value of each entry.
 ///
 /// # Errors
 /// The line with a malformed `\u` escape.

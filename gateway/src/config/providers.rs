@@ -19,10 +19,11 @@ pub(super) struct Providers<'a> {
 }
 
 impl Providers<'_> {
-    /// Replaces the placeholders in `value`. As in Kafka, one without a declared provider stays.
+    /// Replaces the placeholders in `value`. As in Kafka, one without a declared provider is left
+    /// as is.
     ///
     /// # Errors
-    /// Why a declared provider has no value. Kafka would keep the placeholder as the value.
+    /// If a declared provider has no value. Kafka would keep the placeholder as the value.
     pub(super) fn resolve(&self, value: &str) -> Result<String, String> {
         let (mut out, mut rest) = (String::new(), value);
         while let Some((before, after)) = rest.split_once("${")

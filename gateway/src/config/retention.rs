@@ -52,7 +52,7 @@ pub(super) fn with_effective_ms(settings: &Settings) -> Result<Settings, ConfigE
     Ok(effective)
 }
 
-/// The name and value, in ms, of the first of `keys` that is set.
+/// The name and value, in ms, of the first of `keys` that is set. Each key has its unit in ms.
 fn first_given(
     settings: &Settings,
     keys: &[(&'static str, i64)],

@@ -75,11 +75,11 @@ pub struct CleanerConfig {
 /// Where records are kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreKind {
-    /// The journal on the volume.
+    /// In append-only journal files in the data directory, indexed with sled.
     Sled,
-    /// sled databases on the volume.
+    /// In sled databases in the data directory.
     Kv {
-        /// The root directory of the volume.
+        /// The data directory.
         root: PathBuf,
     },
     /// In memory; records are lost when the process exits.

@@ -1,4 +1,5 @@
-//! Raw values with their origins, in the order of precedence.
+//! Collects unparsed broker configs from all sources. Each value keeps its origin, so that errors
+//! and warnings can name the file, variable or flag that set it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -220,6 +221,7 @@ impl Settings {
                 None => return,
             }
         }
+        // From this point, `new` is the setting that was overridden.
         if new.value != self.get(key.name).value && !new.origin.is_default() {
             self.shadowed.push((key.name, new));
         }
@@ -239,6 +241,7 @@ impl Settings {
         self.security.resolve(|value| providers.resolve(value));
         for (name, setting) in self.given.clone() {
             match providers.resolve(&setting.value) {
+                // Reported later, and only if a listener uses the key.
                 Err(_) if RawSettings::is_security_key(name) => {}
                 Ok(value) if value == setting.value => {}
                 Ok(value) => {
@@ -255,7 +258,7 @@ impl Settings {
         }
         let advertised = self.get("advertised.listeners");
         if !self.get("listeners").origin.is_default() {
-            // A default address belongs to the default listeners.
+            // A default advertised address does not apply to explicitly configured listeners.
             if advertised.origin.is_default() {
                 self.given.remove("advertised.listeners");
             }

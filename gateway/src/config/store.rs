@@ -1,4 +1,5 @@
-//! The `store` URL.
+//! Parses the `store` URL, which selects the storage backend, and keeps its secrets out of logs and
+//! error messages.
 
 use std::fmt;
 use std::ops::Range;
@@ -57,7 +58,7 @@ fn postgres(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
     let given = given.map(|it| percent_encoding::percent_decode_str(&it.0).decode_utf8_lossy());
     let password = given.map(String::from).or(std::env::var("PGPASSWORD").ok());
     let url = url.replacen(&format!(":{HIDDEN}@"), "@", 1);
-    // They come first, so that the URL's own parameters override them.
+    // libpq's `PG*` variables come first, so that the URL's own parameters override them.
     let (base, query) = url.split_once('?').unwrap_or((&url, ""));
     let defaults = ["sslmode", "sslrootcert", "channel_binding"].map(|name| {
         let value = std::env::var(format!("PG{}", name.replace('_', "").to_uppercase()));

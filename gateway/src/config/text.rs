@@ -1,4 +1,5 @@
-//! Text files as editors, shells and spreadsheets save them.
+//! Reads user-written files, such as configs and tokens, in the encodings that common editors and
+//! shells produce.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};

@@ -1,5 +1,6 @@
-//! Aborts, in two steps: a dry run that asks for a reason, then the abort. Both name the
-//! transaction that was shown, so neither can affect the producer's next one.
+//! The console's forms for aborting a transaction: a dry run that prompts for a reason, then the
+//! abort. Both identify the displayed transaction, by sequence number (`txn_seq`) or first offset,
+//! so neither can affect the producer's next one.
 
 use axum::body::Bytes;
 use axum::response::{IntoResponse, Redirect, Response};

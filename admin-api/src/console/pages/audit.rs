@@ -1,4 +1,4 @@
-//! The audit log.
+//! The console's audit log page, which shows operators who ran each admin action and why.
 
 use axum::response::Response;
 use maud::{Markup, html};

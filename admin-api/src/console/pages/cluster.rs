@@ -1,4 +1,6 @@
-//! The cluster: brokers, ownership, faults and the files that brokers write for each other.
+//! The console's cluster page: brokers, the slots (partitions of coordinator state) and shards
+//! (sets of topic partitions) that each owns, injected faults, and the files that brokers write for
+//! each other.
 
 use axum::response::Response;
 use maud::{Markup, html};
@@ -118,6 +120,7 @@ fn faults(health: &ClusterHealth) -> Markup {
     table_card("Active faults", &headings, rows, "No fault is injected.")
 }
 
+/// The transaction markers that coordinators have queued for other brokers to write.
 fn marker_queue(queue: &MarkerQueue) -> Markup {
     let rows = queue.entries.iter().map(|it| {
         html! {

@@ -1,4 +1,4 @@
-//! The configuration of the responding broker.
+//! The console's configuration page: each config of the responding broker, and where it was set.
 
 use axum::response::Response;
 use maud::{Markup, html};

@@ -1,4 +1,5 @@
-//! Consumer groups, and one group with its members and offsets.
+//! The console's pages for the list of consumer groups and for one group. Offsets from
+//! TxnOffsetCommit are shown as *staged* until their transaction ends.
 
 use axum::response::Response;
 use maud::{Markup, html};

@@ -1,4 +1,5 @@
-//! The overview: problems first, then transactions and brokers.
+//! The console's home page: first the transactions that block consumers, then transaction totals
+//! and broker health.
 
 use axum::response::Response;
 use maud::{Markup, html};
@@ -15,7 +16,7 @@ const FINDINGS_SHOWN: usize = 3;
 
 pub(crate) async fn page(request: PageRequest) -> Response {
     if request.query().next().is_some() {
-        // This path has always taken the filters of the transaction list.
+        // For compatibility, `/` with a query shows the filtered transaction list.
         return Box::pin(transactions::page(request)).await;
     }
     show(&request, OVERVIEW, overview(&request)).await

@@ -1,4 +1,5 @@
-//! One partition: its offsets, open transactions, records and producers.
+//! The console's page for one partition: its offsets, open transactions, records and producers. It
+//! shows what holds back the last stable offset (LSO).
 
 use axum::response::Response;
 use maud::{Markup, html};
@@ -81,6 +82,7 @@ fn offsets(view: &LsoView) -> Markup {
     }
 }
 
+/// A transaction's `standing` is its status at the coordinator, such as `ongoing` or `hanging`.
 fn open_transactions(view: &LsoView) -> Markup {
     let rows = view.open_transactions.iter().take(OPEN_SHOWN).map(|it| {
         html! {

@@ -1,4 +1,4 @@
-//! The record browser of a partition's page.
+//! The record browser on the console's partition page.
 
 use maud::{Markup, html};
 
@@ -52,6 +52,7 @@ impl RecordPage {
         for _ in 1..READS_MAX {
             let Ok(list) = &best.records else { break };
             let found = list.records.iter().filter(|it| it.offset < end).count();
+            // Widen the range eightfold until it overshoots, then bisect. Half a page is enough.
             let start = match too_early {
                 None => back((end - best.offset).saturating_mul(8)),
                 Some(early) => early + (best.offset - early + 1) / 2,

@@ -1,4 +1,5 @@
-//! Stuck consumers: each finding with its cause, its effect and the safe action.
+//! The console's "Stuck consumers" page. Each [`Finding`] is a transaction that blocks
+//! `read_committed` consumers, shown with its cause, its effect and the safe remedies.
 
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
@@ -14,7 +15,7 @@ use crate::console::page_request::PageRequest;
 use crate::console::text::{counted, duration, number, or_dash, truncate};
 use crate::model::{Finding, Findings, PassOutcome};
 
-/// Partitions and groups that are shown of each finding.
+/// Maximum partitions, and maximum groups, shown per finding.
 const SHOWN: usize = 8;
 
 pub(crate) async fn page(request: PageRequest) -> Response {
@@ -52,6 +53,7 @@ pub(crate) async fn page(request: PageRequest) -> Response {
     show(&request, STUCK, page).await
 }
 
+/// Handles the "Retry the markers" button.
 pub(crate) async fn reconcile(request: PageRequest) -> Response {
     let body = serde_json::json!({ "reason": "requested in the console" });
     match request.post::<PassOutcome>("reconcile/run", body).await {

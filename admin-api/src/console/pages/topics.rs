@@ -1,4 +1,5 @@
-//! Topics, and one topic with its partitions.
+//! The console's pages for the list of topics and for one topic. Offsets past the last stable
+//! offset are shown as *held back* from `read_committed` consumers.
 
 use axum::response::Response;
 use maud::{Markup, html};

@@ -1,4 +1,6 @@
-//! One transactional id: its transaction's timeline, its staged offsets and its history.
+//! The console's page for one transactional ID: the timeline of a transaction, the offsets that it
+//! has staged with TxnOffsetCommit, and the ID's history. `?txn_seq=N` selects the ID's Nth
+//! transaction instead of its latest.
 
 use axum::response::Response;
 use maud::{Markup, html};
@@ -194,6 +196,7 @@ fn transitions(request: &PageRequest, history: &History) -> Markup {
     card("History", &body)
 }
 
+/// The ID's entry in its slot, the file that replaces a `__transaction_state` partition.
 fn slot(detail: &TransactionDetail) -> Markup {
     let json = format!("{:#}", detail.slot_entry);
     html! {

@@ -1,4 +1,4 @@
-//! The table of transactional ids. Its filters are those of the API, and live in the URL.
+//! The console's list of transactional IDs. It passes the filters in its URL on to the JSON API.
 
 use axum::response::Response;
 use maud::{Markup, html};
@@ -21,7 +21,7 @@ pub(super) const STATES: [&str; 6] = [
     "CompleteAbort",
     "Empty",
 ];
-/// The filters that have a field.
+/// The parameters that the form handles itself. Any other one in the URL gets a text field.
 const FIELDS: [&str; 7] = [
     "id_contains",
     "state",

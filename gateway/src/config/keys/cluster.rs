@@ -1,4 +1,5 @@
-//! Keys of a cluster of several brokers.
+//! The broker configs for a cluster. Its brokers share one data directory (the volume), and divide
+//! among them the topic partitions (in shards) and the coordinator state (in slots).
 
 use super::{COUNT, Key, Kind, used};
 

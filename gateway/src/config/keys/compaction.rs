@@ -1,4 +1,4 @@
-//! Keys of log compaction.
+//! The broker configs for log compaction. Each row has a name, type, default and description.
 
 use super::{Key, Kind, MILLIS, used};
 

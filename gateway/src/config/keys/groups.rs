@@ -1,4 +1,5 @@
-//! Keys of groups and of their offsets.
+//! The broker configs for consumer groups and their offsets. Each row has a name, type, default and
+//! description.
 
 use super::{COUNT, Key, Kind, MILLIS, used};
 

@@ -1,4 +1,4 @@
-//! Key lookup by name, and suggestions for misspelled names.
+//! Finds broker config keys by name, and suggests corrections for misspelled names.
 
 use super::super::ignored::FAMILIES;
 use super::{Effect, Key, all, kafka};
@@ -29,7 +29,7 @@ fn is_typo(name: &str) -> bool {
     kafka::find(name).is_none() && closest(name).is_some_and(near)
 }
 
-/// The known key that `name` most likely misspells.
+/// The known key that `name` most likely misspells: within one edit, plus one per six bytes.
 pub fn closest(name: &str) -> Option<&'static str> {
     let names = all().flat_map(|key| std::iter::once(key.name).chain(key.aliases.iter().copied()));
     names

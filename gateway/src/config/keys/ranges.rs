@@ -1,5 +1,5 @@
-//! The values that Apache Kafka 4.3.1 accepts, where they differ from the table of keys: for
-//! ignored keys, and where Kafka's range is wider than ours.
+//! The config values that Apache Kafka 4.3.1 accepts. They are used to validate ignored keys as
+//! Kafka would, and to clamp a value that is valid in Kafka but outside Fencepost's range.
 
 use super::{Key, Kind, kafka};
 use crate::config::topic_config::keys::ConfigType;

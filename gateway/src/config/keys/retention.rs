@@ -1,4 +1,5 @@
-//! Keys of retention and of disk usage limits.
+//! The broker configs for retention and reserved disk space. Partitions share append-only *journal*
+//! files, so a segment is only a range of offsets.
 
 use super::{COUNT, Key, Kind, MILLIS, used};
 

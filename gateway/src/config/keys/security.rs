@@ -1,4 +1,5 @@
-//! Keys of TLS, SASL and ACLs. `config::security` checks those that are in use.
+//! The broker configs for TLS, SASL and ACLs. Most are plain text in this table, because
+//! `config::security` validates them only where they are in use.
 
 use super::{Key, Kind, used};
 

@@ -1,4 +1,4 @@
-//! Keys of transactions.
+//! The broker configs for transactions. Each row has a name, type, default and description.
 
 use super::{COUNT, Key, Kind, MILLIS, used};
 

@@ -1,4 +1,5 @@
-//! Keys that are accepted and have no effect.
+//! Kafka broker configs that have no effect, each with the reason for its startup warning. They are
+//! accepted so that an existing `server.properties` works.
 
 use super::super::ignored::{NO_CLASSES, NO_REPLICATION, NO_THREADS, UNSUPPORTED};
 use super::{Key, ignored};

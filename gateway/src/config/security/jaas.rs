@@ -1,9 +1,9 @@
-//! The value of `sasl.jaas.config`.
+//! Parses `sasl.jaas.config`, which has the form `LoginModule required name="value" ...;`.
 
 use std::collections::BTreeMap;
 
-/// The words before the options, which are a login module and its flag, and the options. Stray
-/// words are added to the former.
+/// Returns the words that are not options, and the options. In a valid entry, those words are the
+/// login module and its flag.
 pub fn parse(entry: &str) -> (Vec<String>, BTreeMap<String, String>) {
     let (mut head, mut options) = (Vec::new(), BTreeMap::new());
     let mut words = words(entry).into_iter().peekable();

@@ -36,7 +36,8 @@ pub struct Store {
 pub type Passwords<'a> = (Option<&'a str>, Option<&'a str>);
 
 impl Store {
-    /// Adds what a setting holds, or the file that it names if `key` ends in `.location`.
+    /// Adds the certificates and key in a config's `value`, or in the file at that path if `key`
+    /// ends in `.location`.
     ///
     /// # Errors
     /// If that cannot be read. The error shows no secret.
@@ -84,12 +85,14 @@ fn with_public_key(key: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
     use x509_cert::der::{AnyRef, Decode as _, Encode as _, Tag};
     let fields = [32, 48].into_iter().find_map(|len: u8| {
         let tail = key.get(key.len().checked_sub(usize::from(len) + 7)?..)?;
+        // DER for `SEQUENCE { INTEGER 1, OCTET STRING key }`: 7 bytes, then only the private key.
         let is_bare = tail.starts_with(&[DER_SEQUENCE, len + 5, 2, 1, 1, 4, len]);
         is_bare.then(|| &tail[2..])
     })?;
     let certificate = x509_cert::Certificate::from_der(certificate).ok()?;
     let public = certificate.tbs_certificate().subject_public_key_info();
     let public = public.subject_public_key.to_der().ok()?;
+    // 0xa1 is the tag of the optional `publicKey` field.
     let fields = [fields, &[0xa1, u8::try_from(public.len()).ok()?], &public].concat();
     AnyRef::new(Tag::Sequence, &fields).ok()?.to_der().ok()
 }
@@ -122,7 +125,7 @@ pub fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store> {
     }
 }
 
-/// Also reads PEM without line breaks, which is how it stands in a properties file.
+/// Also reads PEM without line breaks, as a properties file yields it.
 fn pem(text: &str, password: Option<&str>) -> Result<Store> {
     let mut store = Store::default();
     for block in text.replace("\\n", "\n").split("-----BEGIN ").skip(1) {
@@ -182,6 +185,7 @@ fn jks(bytes: &[u8], (password, key_password): Passwords<'_>) -> Result<Store> {
     let split = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>();
     let (mut rest, sum) = split.context("the JKS store is truncated")?;
     if let Some(password) = password {
+        // The JKS format mixes this fixed phrase into its checksum.
         let expected = sha1(password, &[b"Mighty Aphrodite", rest].concat());
         ensure!(
             expected == sum,
@@ -194,6 +198,7 @@ fn jks(bytes: &[u8], (password, key_password): Passwords<'_>) -> Result<Store> {
         let tag = rest.try_get_u32()?;
         skip_name(&mut rest)?;
         take(&mut rest, 8)?; // Creation time.
+        // Tag 1 is a private key with its chain, and tag 2 a trusted certificate.
         match tag {
             1 => {
                 let key = sized(&mut rest)?;

@@ -1,5 +1,5 @@
-//! TLS, SASL and the authorizer, from Kafka's keys. Where one of them is in use, a key of its own
-//! that cannot be honored is an error.
+//! Builds the TLS, SASL and authorizer configuration from Kafka's keys. An unsupported setting of a
+//! feature that is in use is an error, because ignoring it could admit the wrong clients.
 
 pub mod jaas;
 pub mod keystore;
@@ -25,7 +25,7 @@ pub(crate) use self::tls::Tls;
 use super::{ConfigError, ListenerConfig, Settings, listeners, read_text};
 use crate::protocol::scram::Scram;
 
-/// They differ only in where they keep ACLs.
+/// Kafka's authorizer classes. They differ only in where they store ACLs, so all are accepted.
 const AUTHORIZERS: [&str; 3] = [
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "kafka.security.authorizer.AclAuthorizer",
@@ -80,7 +80,7 @@ pub(crate) struct SecurityConfig {
     pub(crate) listeners: Vec<ListenerSecurity>,
     pub(crate) authorizer: Option<Authorizer>,
     pub(crate) failure_delay: Duration,
-    /// What the peer port offers, and whether this broker connects to others with TLS.
+    /// TLS for the inter-broker port, and whether this broker connects to others with TLS.
     pub(crate) peer_tls: Option<Arc<Tls>>,
     pub(crate) encrypts_peers: bool,
     pub(crate) admin_tls: Option<Arc<Tls>>,
@@ -92,6 +92,7 @@ impl SecurityConfig {
     pub(crate) fn new(settings: &Settings, open: &[ListenerConfig]) -> Result<Self, ConfigError> {
         let mut names: Vec<&str> = open.iter().map(|it| it.name.as_str()).collect();
         names.push(ADMIN_PORT);
+        // Orphan keys have a `listener.name.` prefix that matches no listener.
         let (scopes, strays) = settings.security.scopes(&names);
         let (authorizer, protocols) = (authorizer(settings)?, listeners::protocols(settings)?);
         let protocol = |name: &str| protocols.get(name).map_or("", String::as_str);
@@ -112,6 +113,7 @@ impl SecurityConfig {
             .iter()
             .zip(&scopes)
             .filter(|it| protocol(it.0).ends_with("SSL"));
+        // Prefer the inter-broker listener's certificate, or else use the first TLS listener's.
         let peer_scope = encrypted.min_by_key(|it| **it.0 != peers).map(|it| it.1);
         let admin_scope = scopes.last().filter(|_| settings.is("admin.tls.enable"));
         let tls = |scope| Tls::new(scope, ClientAuth::None);
@@ -149,7 +151,7 @@ impl SecurityConfig {
     }
 }
 
-/// Keys that look like protection, and that have no effect here, as in Kafka.
+/// Warnings about keys that appear to restrict access but, as in Kafka, have no effect.
 fn warnings(settings: &Settings, listeners: &[ListenerSecurity], strays: &[&str]) -> Vec<String> {
     let strays = strays
         .iter()
@@ -217,7 +219,7 @@ impl ListenerSecurity {
             });
         }
         let key = "ssl.client.auth";
-        // As in Kafka, a SASL listener asks for certificates only by its own key.
+        // As in Kafka, a SASL listener requests certificates only if the key has its prefix.
         let configured = scope
             .get(key)?
             .filter(|_| sasl.is_none() || scope.has_own(key));
@@ -240,7 +242,7 @@ impl ListenerSecurity {
         })
     }
 
-    /// Whether a client has anything to do before its first request.
+    /// Whether a client must complete a TLS or SASL handshake.
     pub(crate) fn is_secured(&self) -> bool {
         self.tls.is_some() || self.sasl.is_some()
     }

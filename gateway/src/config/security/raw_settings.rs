@@ -1,4 +1,6 @@
-//! The real values of the TLS and SASL keys, which [`crate::config::Settings`] shows masked.
+//! The unmasked values of the TLS and SASL keys, and their lookup per listener. They are stored
+//! apart from the other [`crate::config::Settings`], so that listings and errors cannot show a
+//! secret.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +17,7 @@ pub(super) const BITNAMI_CLIENT_AUTH: &str = "tls.client.auth";
 
 /// The keys that may have a mechanism's prefix after that of their listener.
 const PER_MECHANISM_KEYS: [&str; 2] = ["sasl.jaas.config", REAUTH];
-/// Those prefixes, dotted.
+/// The mechanism prefixes, normalized.
 const MECHANISMS: [&str; 5] = [
     "plain.",
     "scram.sha.256.",
@@ -40,12 +42,13 @@ const HARMLESS: &[&str] = &[
     "ssl.trustmanager.algorithm",
 ];
 
-/// Environment variables cannot tell these characters from a dot in every image.
+/// Lowercases a key and turns `_` and `-` into dots, because the environment variables of some
+/// container images cannot distinguish them.
 fn dotted(name: &str) -> String {
     name.to_ascii_lowercase().replace(['_', '-'], ".")
 }
 
-/// The supported key that `name` is, with or without a listener's prefix.
+/// `name` without any listener prefix, if it is a supported TLS or SASL key.
 fn supported(name: &str) -> Option<&'static str> {
     let is_ours =
         |key: &&str| key.starts_with("ssl.") || key.starts_with("sasl.") || *key == REAUTH;
@@ -95,7 +98,7 @@ impl Entry {
     }
 }
 
-/// The keys that were given, by their dotted names.
+/// The configured keys, by their normalized names.
 #[derive(Clone, Default)]
 pub(in crate::config) struct RawSettings(BTreeMap<String, Entry>);
 
@@ -187,9 +190,9 @@ impl RawSettings {
                         scope,
                     ))
                 });
-            // `sasl.ssl.x` may be a key of SASL or of SASL_SSL.
+            // `sasl.ssl.x` may belong to a listener named SASL or to one named SASL_SSL.
             let base = supported(name).unwrap_or_default();
-            // What remains of a longer listener name must not pass for a mechanism.
+            // The rest of a longer listener name must not be mistaken for a mechanism prefix.
             let fits = |prefix: &str| {
                 let is_mechanism =
                     PER_MECHANISM_KEYS.contains(&base) && MECHANISMS.contains(&prefix);
@@ -208,13 +211,13 @@ impl RawSettings {
 /// The keys of one listener.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Scope {
-    /// Those with its prefix, which is removed here.
+    /// The keys with this listener's prefix, stored without it. They override `global`.
     own: RawSettings,
     global: RawSettings,
 }
 
 impl Scope {
-    /// `key`, or the same after a mechanism's prefix if that is set.
+    /// `MECHANISM.key` if this listener sets it, or else `key`.
     pub(super) fn mechanism_key(&self, mechanism: &str, key: &str) -> String {
         let prefixed = format!("{}.{key}", dotted(mechanism));
         if self.has_own(&prefixed) {

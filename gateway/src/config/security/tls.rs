@@ -33,13 +33,13 @@ pub(super) enum ClientAuth {
     Required,
 }
 
-/// The contents of the files; `None` for one that is not set or cannot be read.
+/// The contents of the key store and trust store files; `None` if not set or unreadable.
 type Files = [Option<Vec<u8>>; 2];
 
 struct Loaded {
     config: Arc<ServerConfig>,
     expires: DateTime,
-    /// As of the last attempt.
+    /// The contents at the last load attempt, to detect changes.
     files: Files,
     /// Why that attempt failed.
     error: Option<String>,
@@ -95,6 +95,7 @@ impl Tls {
         }
     }
 
+    /// Reports an expired certificate or a failed reload.
     pub(crate) fn problem(&self) -> Option<String> {
         let Loaded { expires, error, .. } = &*self.loaded.read();
         let expired = has_passed(*expires).then(|| format!("a certificate expired at {expires}"));
@@ -107,7 +108,7 @@ fn files(scope: &Scope) -> Files {
 }
 
 fn load(scope: &Scope, client_auth: ClientAuth, files: Files) -> Result<Loaded, ConfigError> {
-    // The lists of suites and versions only restrict, so a weak entry is left out.
+    // The lists of suites and versions only restrict, so a weak entry is skipped.
     let provider = provider_with_suites(&scope.list("ssl.cipher.suites")?);
     let versions = versions(&scope.list("ssl.enabled.protocols")?);
     if versions.is_empty() {

@@ -1,4 +1,5 @@
-//! The file of `--add-scram-file`, in the syntax of `kafka-storage.sh --add-scram`.
+//! Parses the initial SCRAM users in `--add-scram-file`. Each line has the syntax of
+//! `kafka-storage.sh --add-scram`: `SCRAM-SHA-512=[name=NAME,password=PASSWORD]`.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +41,7 @@ fn credential(line: &str) -> Option<ScramCredentialUpsertion> {
     let (password, salt, salted) = (take("password"), take("salt"), take("saltedpassword"));
     let mut upsertion = scram.upsertion(take("name")?, password.unwrap_or_default(), iterations);
     match (password, salt, salted) {
-        // Any salt will do for a password.
+        // With a plain password, the generated salt is used and a configured one is ignored.
         (Some(_), _, None) => {}
         (None, Some(salt), Some(salted)) => {
             upsertion.salt = STANDARD.decode(salt).ok()?.into();

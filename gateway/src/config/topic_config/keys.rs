@@ -190,7 +190,8 @@ pub fn find(name: &str) -> Option<&'static TopicKey> {
     all.find(|key| key.name == name)
 }
 
-/// Configs that are described only where they are set.
+/// Configs that DescribeConfigs returns only for topics that set them. A *mirror* is a topic that
+/// is copied from another cluster.
 pub(crate) const UNLISTED: &[TopicKey] = &[
     INTERNAL,
     TopicKey {

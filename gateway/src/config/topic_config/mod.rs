@@ -1,5 +1,5 @@
-//! Topic configs, by Kafka's names. Every valid Kafka config is accepted, even if it has no effect
-//! here.
+//! Validates and alters topic configs, and resolves them into the [`TopicRules`] that partitions
+//! apply. Every valid Kafka config is accepted, even if it has no effect in Fencepost.
 
 pub mod keys;
 mod setters;
@@ -139,6 +139,8 @@ pub(crate) fn compression<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Opt
 /// The maximum length in bytes of a topic default that is set as a dynamic broker config.
 const DYNAMIC_LEN_MAX: usize = 100;
 
+/// Applies `configs` over `defaults`. `find` returns a config's definition, or `None` to skip it.
+/// `min` and `max` name the compaction lag configs in errors.
 fn apply_all(
     defaults: &TopicRules,
     configs: &BTreeMap<String, String>,

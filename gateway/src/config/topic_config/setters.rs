@@ -1,4 +1,5 @@
-//! The topic configs that change the rules of a topic.
+//! The setters in the table of topic configs (`keys`). Each validates one config's value and stores
+//! it in [`TopicRules`].
 
 use crate::config::{RATIO_ONE, TimestampType, TopicRules, check_value};
 
