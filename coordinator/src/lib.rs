@@ -4,8 +4,9 @@
 //! from this documentation. Those that were in a release keep compiling.
 //!
 //! - `machine`: pure state machines, without async, locks, clocks, files or randomness.
-//! - `slot_hash`: the hash that maps transactional IDs and group IDs to slots.
-//! - `volume`: the paths and JSON formats of the files on the shared volume.
+//! - `slot_hash`: the hash that splits transactional IDs and group IDs into slots, each coordinated
+//!   by one broker.
+//! - `volume`: the paths and JSON formats of the files in the directory tree that brokers share.
 //! - `service`: tasks that load state, run the state machines, persist the result and respond.
 
 #[doc(hidden)]

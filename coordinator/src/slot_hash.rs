@@ -1,6 +1,8 @@
-//! The hash that maps transactional IDs and group IDs to slots.
+//! The hash that maps transactional IDs and group IDs to slots. Like a partition of Kafka's
+//! `__transaction_state` or `__consumer_offsets`, a slot is the set of IDs that one broker
+//! coordinates as a unit. Stored state is located by this hash, so it must never change.
 
-/// FNV-1a, 32 bit, of the UTF-8 bytes: the hash of slot files and group slots.
+/// The 32-bit FNV-1a hash.
 pub fn fnv1a32(bytes: &[u8]) -> u32 {
     bytes.iter().fold(0x811c_9dc5, |hash, byte| {
         (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)

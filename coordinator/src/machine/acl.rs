@@ -140,6 +140,7 @@ type Grants = BTreeMap<String, Vec<Acl>>;
 struct Patterns {
     literal: BTreeMap<String, Grants>,
     prefixed: BTreeMap<String, Grants>,
+    /// The lengths of the keys in `prefixed`. A lookup tries only prefixes of these lengths.
     prefix_lengths: BTreeSet<usize>,
 }
 
@@ -221,7 +222,8 @@ impl Acls {
         let grants = self.0.get(&resource).into_iter().flat_map(Patterns::all);
         let mut acls = grants.flat_map(|grants| applicable_acls(grants, client, operation));
         acls.any(|acl| {
-            // A name that this ACL covers, and no narrower one.
+            // Probe with a name that this ACL covers but no narrower ACL does, assuming that no
+            // ACL's name contains NUL.
             let name = match (acl.pattern, &*acl.name) {
                 (Pattern::Literal, WILDCARD) => "\0".to_owned(),
                 (Pattern::Literal, name) => name.to_owned(),

@@ -1,5 +1,6 @@
-//! Every volume path that this crate reads or writes. [`StateFile::path`] formats a path, and
-//! [`StateFile::parse`] parses one.
+//! Every path that this crate uses on the *volume*, the directory tree that brokers share.
+//! [`StateFile::path`] formats a path, and [`StateFile::parse`] parses one. Transactional IDs and
+//! groups are hashed into *slots*, and partitions are stored in *shards*. Each has one owner.
 //!
 //! A topic's directory has the topic's name. Legal names contain only `[a-zA-Z0-9._-]`, so they
 //! need no escaping. A name that this layout reserves, or that differs only in case from another
@@ -23,7 +24,7 @@ pub const CLUSTER_DIR: &str = "__cluster";
 pub const STORE_DIR: &str = "__store";
 /// The default directory of the local index, below the data directory.
 pub const INDEX_DIR: &str = "index";
-/// The directory of the files that record area ownership, below the cluster directory.
+/// The directory that records which broker may write which files, below the cluster directory.
 pub const OWNERS_DIR: &str = "owners";
 
 const BROKERS_DIR: &str = "brokers";
@@ -71,14 +72,15 @@ pub enum StateFile {
     TxnSlot(u32),
     /// A copy of a slot's file from before its last takeover.
     TxnSlotPrevious(u32),
-    /// The fences that a broker publishes.
+    /// The producer epochs that a broker has fenced.
     ProducerFences(BrokerId),
-    /// A marker queue entry, by receiving broker, producer ID and the epoch of the records.
+    /// Transaction markers queued for a broker to write, by that broker, producer ID and the epoch
+    /// of the records.
     MarkerQueue(BrokerId, ProducerId, ProducerEpoch),
     /// A marker queue entry that the receiver has applied; the last field is the transaction
     /// number.
     MarkerDone(BrokerId, ProducerId, ProducerEpoch, u64),
-    /// A transaction history file, by slot, owner epoch and file number.
+    /// A transaction history file, by slot, the epoch of the slot's owner, and file number.
     TxnHistory(u32, OwnerEpoch, u64),
     /// A topic's configs.
     TopicConfig(String),
@@ -249,7 +251,7 @@ pub fn cluster_dir() -> VolumePath {
     VolumePath::root().join(CLUSTER_DIR)
 }
 
-/// The directory of ownership claims.
+/// The path of [`OWNERS_DIR`].
 pub fn owners_dir() -> VolumePath {
     cluster_dir().join(OWNERS_DIR)
 }
@@ -281,8 +283,8 @@ pub fn offsets_dir() -> VolumePath {
 
 /// Percent-encodes everything in a group's file name except `[a-zA-Z0-9._-]`.
 const OFFSETS_PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'-');
-/// Longest name of a group's file, in bytes. Leaves space for the longer names derived from it: its
-/// mark in the area's directory, which escapes it again, and its quarantine copy.
+/// Longest name of a group's file, in bytes. Leaves space for the longer names derived from it: the
+/// file that records its existence, which escapes it again, and its quarantine copy.
 const OFFSETS_NAME_MAX: usize = 200;
 
 /// Number of alternative names for a group's file. It normally has the first one. A later name is
@@ -302,7 +304,7 @@ pub fn offsets_path(group: &str, number: u32) -> VolumePath {
 /// truncated and gets two hashes: one selects the group's slot, the other makes the name unique.
 fn offsets_name(group: &str, number: u32) -> String {
     let mut name: String = utf8_percent_encode(group, OFFSETS_PLAIN).collect();
-    // The volume's temporary files (tickets and probes) start with `t-` and get deleted.
+    // The volume's temporary files start with `t-` and get deleted.
     if name.starts_with("t-") {
         name.replace_range(..1, "%74");
     }
@@ -334,6 +336,7 @@ pub enum OffsetsName {
 pub fn offsets_group(name: &str) -> Option<OffsetsName> {
     let stem = name.strip_suffix(JSON)?;
     if let Some((_, hashes)) = stem.rsplit_once('~') {
+        // 8 hex digits of the slot hash, then 32 of the unique hash.
         let slot = hashes.get(..8).filter(|_| hashes.len() == 40)?;
         return u32::from_str_radix(slot, 16).ok().map(OffsetsName::Hashed);
     }
@@ -407,7 +410,7 @@ pub fn is_foreign(name: &str) -> bool {
 }
 
 /// Whether a name is that of a temporary file that a crash during a directory check can leave. This
-/// crate's start with `~`; the volume's start with `t-`, like its tickets.
+/// crate's start with `~`, and those of `store_adapter::volume` with `t-`.
 pub fn is_probe(name: &str) -> bool {
     name.starts_with('~') || name.starts_with("t-")
 }

@@ -1,4 +1,5 @@
-//! The paths and formats of the coordinator's files on the volume.
+//! The paths and formats of the coordinator's files on the *volume*, the directory tree that all
+//! brokers share.
 //!
 //! This module does no I/O. [`crate::service`] reads and replaces the files through
 //! `store_adapter::volume`, which checks ownership.

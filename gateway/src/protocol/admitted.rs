@@ -1,4 +1,6 @@
-//! A request's share of the request memory budget.
+//! A request's share of the process-wide request memory budget. The handle travels with the
+//! request, so its buffer is counted for as long as it is in use. Each connection also has an
+//! *allowance*: one small request outside the budget, so that other connections cannot starve it.
 
 use std::sync::Arc;
 
@@ -16,7 +18,7 @@ struct Held {
     shares: Shares,
     /// Whether this is the connection's own allowance, which is outside the shared budget.
     is_allowance: bool,
-    /// `None` if built from a bare permit: for a parked request, or in tests.
+    /// The connection's budget and allowance. `None` if built from a bare permit.
     admission: Option<Arc<Admission>>,
 }
 
@@ -54,7 +56,7 @@ impl Admitted {
         permit.ok().map(Self::from)
     }
 
-    /// Completes when a reader is waiting for a pool in which this request holds a share.
+    /// Completes when a connection is waiting for a pool in which this request holds a share.
     pub(crate) async fn wait_for_contention(&self) {
         let admission = self.0.as_ref().and_then(|held| held.admission.as_ref());
         match admission {

@@ -117,7 +117,7 @@ pub struct ConnectionContext {
     pub listener: usize,
     /// Name and version of the client's software, from ApiVersions v3+.
     pub software: OnceLock<(StrBytes, StrBytes)>,
-    /// The transactional IDs, producers and groups that have a request in flight.
+    /// Ordering locks on the transactional IDs, producers and groups with a request in flight.
     pub turns: Turns,
 }
 
@@ -190,6 +190,7 @@ pub struct ApiInfo {
 /// [`ApiResponse`], decoding, encoding, dispatch, the ApiVersions response and the docs table.
 ///
 /// Row: variant, key, supported versions, advertised minimum, request type, response type, notes.
+/// `Wide` wraps a response that can be large, and so counts against the response memory budget.
 #[macro_export]
 macro_rules! api_list {
     ($apply:ident) => {

@@ -1,4 +1,5 @@
-//! The protocol with which `fencepost mirror` imports batches into a mirror topic.
+//! The protocol with which `fencepost mirror` imports batches into a *mirror topic*: a copy of
+//! another cluster's topic, which clients cannot write to until it is *promoted*.
 //!
 //! An import is a Produce request of version [`VERSION`] with `acks` set to [`ACKS`]. The records
 //! of a partition are any number of batches that continue its log without a gap. The response has
@@ -7,7 +8,7 @@
 
 /// The Produce version of imports, which names topics by id.
 pub const VERSION: i16 = 13;
-/// Any other broker rejects this value.
+/// Marks a Produce request as an import. Brokers without import support reject this value.
 pub const ACKS: i16 = -32_000;
 /// A tagged field of a partition: the source's log start offset, as a big-endian `i64`.
 pub const LOG_START_TAG: i32 = 32_000;

@@ -216,6 +216,7 @@ impl<'a> Translator<'a> {
                 };
                 let is_name = name.chars().all(|c| c.is_ascii_alphabetic() || c == '_');
                 (is_name && name.starts_with(char::is_uppercase)).then_some(())?;
+                // General categories (`gc`) have one or two letters. So does one script (`sc`), Yi.
                 let is_category = name == "Any" || (name.len() <= 2 && name != "Yi");
                 format!(r"\p{{{}={name}}}", if is_category { "gc" } else { "sc" })
             }

@@ -201,7 +201,7 @@ impl ByteBudget {
         wanted.fold(PoolSet::default(), |all, (kind, _)| all | PoolSet::of(kind))
     }
 
-    /// Completes when a reader is waiting for one of the pools in `held`.
+    /// Completes when a reader is waiting for one of `pools`.
     pub(crate) async fn wait_for_contention(&self, held: PoolSet) {
         loop {
             // Subscribe before the check, so that a notification between the two is not missed.
@@ -215,7 +215,7 @@ impl ByteBudget {
 
     /// How many bytes in total to reserve for a frame of `frame_len` bytes, of which `len` have
     /// arrived. The whole frame if it is small or huge, if half the large pool would stay free, or
-    /// if the connection has already sent a frame of about that size (`last`). Otherwise the
+    /// if the connection has already sent a frame of about that size (`last_len`). Otherwise the
     /// reservation grows with `len`, so that a client cannot hold much memory without sending data.
     pub(crate) fn reservation_size(&self, frame_len: usize, len: usize, last: usize) -> usize {
         if self.is_huge(frame_len) || frame_len <= SMALL_MAX || frame_len / 2 <= last {

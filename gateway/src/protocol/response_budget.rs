@@ -131,7 +131,7 @@ impl ResponseBudget {
         self.0.released.subscribe()
     }
 
-    /// Waits for a release that `seen` has not observed yet.
+    /// Waits for a release that `releases` has not observed yet.
     pub async fn released(&self, seen: &mut watch::Receiver<()>) {
         let _waiting = Waiting::new(&self.0.waiting);
         if seen.changed().await.is_err() {

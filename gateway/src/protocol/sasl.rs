@@ -1,6 +1,7 @@
 //! The server's side of SASL PLAIN (RFC 4616) and SCRAM (RFC 5802), as a pure state machine.
 //!
-//! An unknown user takes the same steps as a wrong password, and gets the same responses.
+//! An unknown user takes the same steps as a wrong password, and gets the same responses, so that
+//! clients cannot discover which users exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,6 +26,7 @@ pub struct Exchange {
     decoy: Option<Arc<Credential>>,
 }
 
+/// The state of a SCRAM exchange between the server's challenge and the client's proof.
 #[derive(Debug)]
 struct Challenged {
     user: String,
@@ -93,7 +95,7 @@ fn plain(token: &str, passwords: &BTreeMap<String, String>) -> Option<Step> {
     })
 }
 
-/// A salt and an iteration count for an unknown user. They resemble those of `model`, and depend
+/// A salt and an iteration count for an unknown user. They resemble those of `template`, and depend
 /// on no other credential.
 fn decoy(scram: Scram, user: &str, model: Option<&Credential>) -> (Vec<u8>, u32) {
     const DIGITS: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyz";
@@ -108,6 +110,7 @@ fn decoy(scram: Scram, user: &str, model: Option<&Credential>) -> (Vec<u8>, u32)
     )
 }
 
+/// Parses SCRAM's client-first message. Returns the state to keep and the server-first message.
 fn challenge(
     scram: Scram,
     token: &str,

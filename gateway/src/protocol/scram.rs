@@ -1,4 +1,5 @@
-//! The keys of SCRAM (RFC 5802), for clients and servers.
+//! SCRAM key derivation and signatures, for clients and servers. Names such as `SaltedPassword` and
+//! `H` are those of RFC 5802.
 
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;

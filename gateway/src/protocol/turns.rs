@@ -132,8 +132,9 @@ impl Turn {
         Ok(Self::lock(connection, keys))
     }
 
-    /// Holds the turn and the request's memory share (`admitted`) until the response is ready. The
-    /// second stage runs in its own task, so it completes even if the client disconnects.
+    /// Holds the turn and the request's memory until the response is ready. A response that is
+    /// still pending (`Staged::Later`) runs in its own task, so it completes even if the client
+    /// disconnects.
     pub(crate) fn hold_until_response(
         self,
         runtime: &dyn Runtime,

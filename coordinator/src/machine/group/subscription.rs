@@ -1,4 +1,6 @@
-//! The topics in a consumer's subscription, and the partitions in its assignment.
+//! Parses the subscriptions and assignments that classic consumers embed in JoinGroup and
+//! SyncGroup, and encodes assignments. The coordinator needs their content to expire offsets,
+//! describe members, and serve classic members in a KIP-848 group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +17,7 @@ pub(super) fn topics(mut metadata: &[u8], into: &mut BTreeSet<String>) -> Option
     read_topics(&mut metadata, into).map(drop)
 }
 
-/// Returns the version.
+/// Reads a subscription's version and topics. Returns the version.
 fn read_topics(rest: &mut &[u8], into: &mut BTreeSet<String>) -> Option<i16> {
     let version = i16::from_be_bytes(take(rest)?);
     if version < 0 {
@@ -41,7 +43,7 @@ pub(super) struct Subscribed {
     pub(super) rack: Option<String>,
 }
 
-/// `None` if the bytes are malformed.
+/// Parses a subscription. `None` if the bytes are malformed.
 pub(super) fn subscribed(mut metadata: &[u8]) -> Option<Subscribed> {
     let (rest, mut found) = (&mut metadata, Subscribed::default());
     let version = read_topics(rest, &mut found.topics)?;
@@ -58,6 +60,7 @@ pub(super) fn subscribed(mut metadata: &[u8]) -> Option<Subscribed> {
 
 /// The partitions of a `ConsumerProtocolAssignment`, or `None` if it is malformed.
 pub(super) fn partitions(assignment: &[u8]) -> Option<ByTopic> {
+    // The first two bytes are the version.
     by_topic(&mut assignment.get(2..)?)
 }
 
@@ -70,7 +73,8 @@ pub(super) fn plain_partitions(assignment: &[u8]) -> Option<ByTopic> {
     by_topic(rest).filter(|_| user_data(rest).is_some_and(<[u8]>::is_empty))
 }
 
-/// A `ConsumerProtocolAssignment` in the version of a member's subscription.
+/// Encodes a `ConsumerProtocolAssignment` in the version of the subscription in `metadata`, up to
+/// the latest known version, 3.
 pub(super) fn assignment(metadata: &[u8], topics: &BTreeMap<Arc<str>, Vec<i32>>) -> Bytes {
     let version = take(&mut &*metadata).map_or(0, i16::from_be_bytes);
     let count = |len: usize| i32::try_from(len).unwrap_or(i32::MAX);

@@ -1,4 +1,5 @@
-//! The deadlines of a group, each under a key; setting a key again replaces it.
+//! A group's session and rebalance deadlines, kept as data because the state machines have no
+//! clock. Each deadline has a key, and setting a key again replaces its deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,7 +5,8 @@ use store_adapter::ids::{ProducerEpoch, Sequence};
 use super::window::{BatchMetadata, Window};
 use super::{BatchMeta, MarkerInfo};
 
-/// The newest marker of a producer that carried a transaction number.
+/// A producer's newest marker that carried a transaction number. Unlike Kafka, the coordinator
+/// numbers each transactional ID's transactions, so that duplicate markers can be detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastMarker {
     /// The epoch that the marker carried.
@@ -18,8 +19,8 @@ pub struct LastMarker {
 
 impl LastMarker {
     /// Whether this marker or an earlier one ended transaction `txn_seq`, whose marker has `epoch`.
-    /// A producer's epochs and transaction numbers only grow. Numbers repeat only after a slot is
-    /// restored from an older file, and then with higher epochs.
+    /// A producer's epochs and transaction numbers only grow. Numbers repeat only after the
+    /// coordinator's state is restored from an older file, and then with higher epochs.
     pub(super) fn covers(&self, epoch: ProducerEpoch, txn_seq: u64) -> bool {
         self.txn_seq >= txn_seq && self.epoch >= epoch
     }

@@ -1,4 +1,5 @@
-//! Arithmetic of producer ids: `(broker + 1) * 2^40 + local`, reserved in blocks.
+//! Producer ID allocation. An ID is `(broker + 1) * 2^40 + local`, so brokers allocate without
+//! coordinating. Local values are reserved in blocks, so that one durable write covers many IDs.
 
 use store_adapter::ids::{BrokerId, ProducerId};
 
@@ -6,7 +7,7 @@ use store_adapter::ids::{BrokerId, ProducerId};
 pub const BLOCK_LEN: i64 = 1000;
 /// Exclusive upper bound of a broker's local values.
 pub const LOCAL_MAX: i64 = 1 << 40;
-/// Highest broker ID whose producer IDs stay below 2^53.
+/// Highest broker ID whose producer IDs stay below 2^53, and so are exact as JSON numbers.
 pub const BROKER_ID_MAX: i32 = 8190;
 
 /// Why a block cannot be reserved.

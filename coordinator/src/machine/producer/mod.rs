@@ -36,7 +36,7 @@ pub use self::rejected as refused;
 pub struct MarkerInfo {
     /// `true` for COMMIT, `false` for ABORT.
     pub commit: bool,
-    /// Owner epoch of the transaction slot.
+    /// The epoch of the transaction coordinator that wrote the marker.
     pub coordinator_epoch: i32,
     /// Transaction number within the transactional ID; `None` if another system wrote the marker.
     pub txn_seq: Option<u64>,

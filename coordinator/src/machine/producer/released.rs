@@ -1,4 +1,5 @@
-//! The names under which methods of [`ProducerStates`] were released.
+//! Former names of [`ProducerStates`] methods, kept so that code written for an earlier release
+//! still compiles. Each forwards to the current method.
 
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 

@@ -29,6 +29,8 @@ impl ProducerStates {
         self.redirected.remove(batch.producer_id);
     }
 
+    /// Whether `sequence` belongs to an aborted batch in the deduplication window of `batch`'s
+    /// producer and epoch. `has_flaw` is false except in simulations that inject a bug.
     fn is_aborted(&self, batch: &BatchMeta, sequence: Sequence) -> bool {
         if !batch.is_transactional || has_flaw(Flaw::ReuseAcknowledged) {
             return false;

@@ -1,4 +1,5 @@
-//! The state of all producers of one partition: durable state, queued tail and open transactions.
+//! The state of all producers of one partition: durable state, open transactions, and the *tail* of
+//! batches that are queued for the log but not durable yet.
 //!
 //! - Only durable batches change durable state (`INV-P2`), in [`ProducerStates::replay`] and
 //!   [`ProducerStates::commit_through`]. Dropping the tail leaves exactly the durable state.
@@ -6,7 +7,8 @@
 //!   deduplication window covers the last five of the durable and queued batches together.
 //!
 //! The caller holds the partition lock during every call (`INV-P1`) and bounds the tail. As in
-//! Kafka, only expiry limits the number of producers.
+//! Kafka, only expiry limits the number of producers. `planted` is false except in simulations that
+//! inject a bug.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -58,13 +60,14 @@ pub struct ProducerStates {
     last_batch: Option<BatchProof>,
     tail: VecDeque<BatchMeta>,
     queued: BTreeMap<ProducerId, Queued>,
+    /// The first batches of unknown producers that got a retriable error.
     rejected: RejectedBatches,
     /// Batches that got a retriable error and either could not be written to the partition or reuse
     /// a sequence number.
     pub(super) redirected: RejectedBatches,
 }
 
-/// How long a redirected batch explains a sequence gap: longer than requests stay in flight.
+/// How long a batch awaiting retry explains a sequence gap: longer than requests stay in flight.
 pub(super) const REDIRECTED_MS: i64 = 10_000;
 
 impl ProducerStates {
@@ -94,7 +97,7 @@ impl ProducerStates {
         }
     }
 
-    /// Takes over the rejected batches tracked by `before`, an earlier state of the same log.
+    /// Takes over the rejected batches tracked by `previous`, an earlier state of the same log.
     pub fn inherit_rejections(&mut self, before: &mut Self) {
         self.rejected = std::mem::take(&mut before.rejected);
         self.redirected = std::mem::take(&mut before.redirected);
@@ -153,6 +156,7 @@ impl ProducerStates {
             return Verdict::InvalidRecord;
         }
         let Some(entry) = self.projected(id, batch.append_ms) else {
+            // An unknown producer may start at any sequence, except in transaction version 2.
             let tv2_start = batch.is_transactional && batch.implicit_add;
             let not_first = tv2_start && batch.first_seq.0 != 0;
             return if not_first || self.rejected.blocks(batch, self.expiration_ms) {
@@ -325,7 +329,7 @@ impl ProducerStates {
         }
     }
 
-    /// Like [`Self::drop_tail`], and notes the dropped batches as redirected at `now_ms`.
+    /// Like [`Self::drop_tail`], and records the dropped batches as unwritten at `now_ms`.
     pub fn fail_tail(&mut self, now_ms: i64) {
         let tail = self.tail.clone();
         self.drop_tail();
@@ -335,8 +339,8 @@ impl ProducerStates {
         }
     }
 
-    /// Whether an earlier batch of the producer was just redirected, which explains a gap before
-    /// this one.
+    /// Whether an earlier batch of the producer is awaiting its retry, which explains a sequence
+    /// gap before this one.
     pub fn follows_redirected(&self, batch: &BatchMeta) -> bool {
         self.redirected.blocks(batch, REDIRECTED_MS)
     }
@@ -381,7 +385,7 @@ impl ProducerStates {
         }
     }
 
-    /// The producers of open transactions that were imported. These precede all others.
+    /// The producers of open transactions imported from another cluster. These precede all others.
     pub fn imported_txns(&self) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
         self.txns.open().map_while(|(_, id)| {
             let entry = self.durable.get(&id)?;

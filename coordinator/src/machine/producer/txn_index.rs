@@ -1,4 +1,5 @@
-//! Index of the open and aborted transactions in one partition's durable log.
+//! Index of the open and aborted transactions in one partition's durable log. It supplies the last
+//! stable offset and the aborted transaction list for read_committed fetches.
 
 use std::collections::{BTreeMap, BTreeSet};
 

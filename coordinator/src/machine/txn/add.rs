@@ -1,4 +1,6 @@
-//! AddPartitionsToTxn, AddOffsetsToTxn, and verifying that a partition or group was added.
+//! AddPartitionsToTxn, AddOffsetsToTxn, and verifying that a partition or group was added
+//! (KIP-890). Each function returns a `Decision` for the caller to carry out. A `Session` is the
+//! request's producer ID and epoch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -122,6 +124,8 @@ pub fn add_groups(
     })
 }
 
+/// Begins a transaction unless one is open, and applies `insert`, which returns false if the
+/// transaction exceeds its limits. A request that `is_empty` begins none.
 fn add(
     entry: Option<&TxnEntry>,
     session: Session,

@@ -1,5 +1,7 @@
-//! Routes a decided transaction's markers and offset decisions to the brokers that must write them,
-//! and tracks the ones that are still unconfirmed.
+//! Routes a decided transaction's work to the brokers that must do it: a marker for each partition,
+//! and an *offset decision* (commit or drop its pending offsets) for each group. Another broker
+//! receives its work as a file in its *marker queue* directory, and confirms by renaming that to a
+//! *done file*. Until then the work stays pending in `TxnEntry::owed`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! EndTxn, and the move to `PrepareAbort` for aborts that the coordinator starts.
+//! EndTxn, and the move to `PrepareAbort` for aborts that the coordinator starts. These functions
+//! only decide: the caller persists the new state and then writes the markers. A `Session` is a
+//! producer ID and epoch.
 
 use store_adapter::ids::ProducerEpoch;
 
@@ -178,8 +180,8 @@ pub(super) fn abort_open<R>(
     persist(entry.state, next, fences, origin.cause, ctx, then)
 }
 
-/// Bumps the entry's epoch. Returns `None` if the epochs are exhausted and `ctx` has no spare
-/// producer ID to rotate to.
+/// Bumps the entry's epoch under transaction protocol `version`. Returns `None` if the epochs are
+/// exhausted and `ctx` has no spare producer ID to rotate to.
 fn bump_epoch(mut next: TxnEntry, version: i8, ctx: &Ctx) -> Option<TxnEntry> {
     if version >= 2 && next.epoch.0 >= EPOCH_LAST {
         next.next_pid = Some(ctx.spare?);

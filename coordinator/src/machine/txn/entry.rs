@@ -1,4 +1,6 @@
-//! The coordinator's state for one transactional ID.
+//! The coordinator's state for one transactional ID, like Kafka's `TransactionMetadata`. Ending a
+//! transaction takes a marker in each partition and an *offset decision* in each group, which
+//! commits or drops the offsets staged by TxnOffsetCommit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -131,7 +133,7 @@ pub struct PendingDecision {
     pub txn_seq: u64,
     /// The transaction's producer ID.
     pub producer_id: ProducerId,
-    /// The epoch of its records, which is part of each marker queue entry's name.
+    /// The epoch of its records, which is part of the name of each file that queues this work.
     pub record_epoch: ProducerEpoch,
     /// The epoch of its markers.
     pub marker_epoch: ProducerEpoch,
@@ -174,7 +176,7 @@ pub struct TxnEntry {
     pub last_update_ms: i64,
     /// The client that last changed the entry.
     pub client: Option<Client>,
-    /// The slot's owner epoch when the last commit or abort was decided.
+    /// The coordinator epoch when the last commit or abort was decided.
     pub coordinator_epoch: Option<i32>,
     /// The transaction protocol version last used. Version 2 bumps the epoch per transaction.
     pub txn_version: i8,
@@ -217,7 +219,8 @@ impl TxnEntry {
         self.has_pending_work()
     }
 
-    /// Whether a new transaction or session must wait for other brokers to confirm (`INV-T2`).
+    /// Whether a new transaction or InitProducerId must wait for other brokers to confirm
+    /// (`INV-T2`). The simulation can plant a bug that skips this wait.
     pub fn is_gated(&self) -> bool {
         self.has_pending_work() && !planted(Fault::GateLeftOut)
     }

@@ -42,7 +42,7 @@ pub enum TxnError {
     /// As in Kafka: the epoch is exhausted and InitProducerId specifies a different one.
     #[error("the producer epoch is exhausted and the request specifies a different epoch")]
     UnknownServerError,
-    /// The slot is being taken over; retriable.
+    /// The coordinator is loading the transactional ID's state; retriable.
     #[error("the transaction coordinator is still loading")]
     CoordinatorLoading,
     /// The coordinator cannot serve the request now; retriable.

@@ -108,8 +108,9 @@ fn init_existing_id(
         return Decision::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions);
     }
     if entry.state == TxnState::Ongoing && !planted(Fault::RejoinWithoutAbort) {
-        // Abort first, or the new producer could commit records that the old one wrote.
-        // The coordinator evaluates this request again once the abort is complete.
+        // Abort first, or the new producer could commit records that the old one wrote. Only a bug
+        // planted by the simulation skips this. The coordinator evaluates the request again once
+        // the abort is complete.
         let then = AfterPersist::AskAgain(TxnError::ConcurrentTransactions);
         let origin = AbortOrigin {
             cause: Cause::NewSession,
@@ -173,8 +174,8 @@ fn next_session(
     }))
 }
 
-/// Whether `claim` is the session before the current one. Right after a rotation, that session has
-/// the previous producer ID.
+/// Whether `provided` is the session before the current one. Right after a rotation, that session
+/// has the previous producer ID.
 fn is_previous_session(entry: &TxnEntry, claim: Session) -> bool {
     let rotated = entry.last_epoch.is_some_and(|last| last > entry.epoch);
     let pid = if rotated {
@@ -185,6 +186,8 @@ fn is_previous_session(entry: &TxnEntry, claim: Session) -> bool {
     entry.last_epoch == Some(claim.epoch) && pid == Some(claim.pid)
 }
 
+/// Resets the entry to `Empty` for the new session. The fences make all partitions reject lower
+/// epochs, so one at `i16::MAX` retires a producer ID.
 fn persist_session(
     entry: &TxnEntry,
     bumped: Bumped,

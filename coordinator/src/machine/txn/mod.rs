@@ -3,7 +3,7 @@
 //!
 //! Each function returns a [`Decision`]. Its change must be durable before any marker is written or
 //! the response is sent (`INV-T1`). Markers are not part of the decision: they are derived from the
-//! state ([`dispatch_of`], [`plan`]). The original request, its retries, the reconcile pass and a
+//! state ([`dispatch_of`], [`plan`]). The original request, its retries, periodic recovery and a
 //! new coordinator therefore finish a transaction the same way. Every step is safe to repeat.
 
 mod add;
@@ -64,7 +64,7 @@ pub const END_WAIT_MS: u64 = 2_000;
 pub struct Ctx {
     /// The current time, in ms since the Unix epoch.
     pub now_ms: i64,
-    /// The slot's owner epoch, which markers carry as their coordinator epoch.
+    /// The coordinator epoch for this transactional ID, which its markers carry.
     pub slot_epoch: i32,
     /// The finalized `transaction.version`, 0 to 2. Aborts that the coordinator starts use it.
     pub version: i8,
@@ -85,7 +85,7 @@ pub enum Cause {
     Reaper,
     /// An administrator aborted the transaction.
     Admin,
-    /// Every marker and offset decision is durable, or durably queued for another broker.
+    /// The outcome is durable in every partition and group, or durably queued for its broker.
     Finished,
     /// The transactional ID was idle for `transactional.id.expiration.ms`.
     Expired,

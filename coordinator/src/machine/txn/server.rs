@@ -1,4 +1,5 @@
-//! Transitions that no producer requests: completion, timeout, admin abort and expiration.
+//! Transaction state transitions that no producer requests: completion, timeout, admin abort and
+//! expiration. These functions only decide, and the caller persists the result.
 
 use store_adapter::ids::ProducerEpoch;
 
@@ -9,10 +10,10 @@ use super::{
     check_session, dispatch, persist, transition,
 };
 
-/// Moves a decided transaction to Complete*. Call it once every marker and offset decision in
-/// `plan` is durable here or durably queued for another broker; the queued ones stay pending in
+/// Moves a decided transaction to Complete*. Call it once the outcome is durable in every partition
+/// and group of `plan`, or durably queued for another broker. Queued work stays pending in
 /// [`TxnEntry::owed`]. Returns `None` outside Prepare*, or if a partition or group has no known
-/// owner.
+/// broker (`plan.homeless`).
 pub fn complete(entry: &TxnEntry, plan: &Plan, ctx: &Ctx) -> Option<Change> {
     let decided = dispatch::dispatch_of(entry)?;
     if !plan.homeless.is_empty() {
@@ -31,6 +32,7 @@ pub fn complete(entry: &TxnEntry, plan: &Plan, ctx: &Ctx) -> Option<Change> {
         next.owed.push(decided.owed(plan.remote.clone()));
     }
     next.last_update_ms = ctx.now_ms;
+    // `next` has been cleared, but the history must list the partitions and groups.
     let mut line = transition(entry.state, &next, Cause::Finished, ctx);
     line.partitions.clone_from(&entry.partitions);
     line.groups.clone_from(&entry.groups);

@@ -37,7 +37,8 @@ pub fn outline(entry: &TxnEntry) -> Outline {
     }
 }
 
-/// The work pending at other brokers, unless the simulation has planted a fault that hides it.
+/// The work that other brokers have yet to confirm (`owed`). The simulation can plant a bug that
+/// hides it.
 fn pending_decision(entry: &TxnEntry) -> Option<&PendingDecision> {
     let pending = entry.owed.first();
     pending.filter(|_| !planted(Fault::OwedNotShown))
@@ -58,11 +59,11 @@ pub struct TxnView {
     pub timeout_ms: i32,
     /// Partitions in the open transaction, or with a pending marker.
     pub partitions: TopicPartitions,
-    /// Groups in the open transaction, or with a pending offset decision.
+    /// Groups in the open transaction, or that have yet to commit or drop its offsets.
     pub groups: Groups,
 }
 
-/// Describes an entry. Until other brokers confirm their markers and offset decisions, consumers
+/// Describes an entry. Until other brokers confirm that they have applied the outcome, consumers
 /// may still be blocked. The transaction is therefore reported as Prepare*, with the pending
 /// partitions and groups, even though its stored state is Complete*.
 pub fn view_of(entry: &TxnEntry) -> TxnView {

@@ -1,5 +1,6 @@
-//! `assignment.json`: the owner and epoch of every partition, slot and shard. The controller writes
-//! it. Every broker follows the highest (`controllerEpoch`, `assignmentVersion`) it reads.
+//! `assignment.json`: the owning broker and epoch of every partition, *slot* (a hash bucket of
+//! transactional IDs or groups) and *shard* (a set of partitions stored together). The controller
+//! writes it. Every broker follows the highest (`controllerEpoch`, `assignmentVersion`) it reads.
 
 use serde::{Deserialize, Serialize};
 use store_adapter::ids::BrokerId;
@@ -43,7 +44,7 @@ pub struct AssignmentFile {
 pub enum Health {
     /// The broker is serving requests.
     Alive,
-    /// The broker's areas are being moved to other brokers.
+    /// The broker's slots and shards are being moved to other brokers.
     Draining,
     /// The broker is down and owns nothing.
     Dead,

@@ -1,5 +1,6 @@
-//! `brokers/kaas-<id>.json`: a broker process's identity and heartbeat. The file is replaced at
-//! startup and on clean shutdown. In between, only the counter is overwritten in place.
+//! `brokers/kaas-<id>.json`: a broker process's identity and heartbeat, which other brokers read to
+//! see whether it is alive. The file is replaced at startup and on clean shutdown. In between, only
+//! the counter is overwritten in place.
 
 use serde::{Deserialize, Serialize};
 use store_adapter::ids::BrokerId;
@@ -24,7 +25,7 @@ pub struct Registration {
     /// The broker.
     #[serde(with = "broker_name")]
     pub id: BrokerId,
-    /// The process's instance number, from its claim on the broker's area.
+    /// Distinguishes successive processes with this broker ID.
     pub instance: u64,
     /// Heartbeat: grows about once a second while the process lives.
     pub counter: u64,

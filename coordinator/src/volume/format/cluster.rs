@@ -1,5 +1,5 @@
 //! `cluster.json`: the cluster's identity, finalized features and dynamic broker configs. The file
-//! is created only on an empty volume.
+//! is created only if the *volume*, the directory tree that brokers share, is empty.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use super::{Extra, Format, FormatError};
 
 /// The layout version of a new volume. It becomes 2 when a second broker is admitted.
 pub const CLUSTER_VERSION: u32 = 1;
-/// Number of transaction slots in a cluster.
+/// Number of transaction slots: hash buckets of IDs, like the partitions of `__transaction_state`.
 pub const TXN_SLOTS: u32 = 50;
-/// Number of group slots in a cluster.
+/// Number of group slots, which correspond to the partitions of `__consumer_offsets`.
 pub const GROUP_SLOTS: u32 = 50;
 
 /// The content of `cluster.json`.

@@ -1,4 +1,6 @@
-//! `producer_fences/from-kaas-<id>.json`: the epochs below which all brokers reject producers.
+//! `producer_fences/from-kaas-<id>.json`: one broker's *fences*, each a producer ID's lowest valid
+//! epoch. All brokers read it, so that even partitions that never got a marker with the new epoch
+//! reject a fenced producer.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +23,7 @@ const SEEN: &str = "+seenMs";
 pub struct FencesFile {
     /// By producer id, the lowest epoch that is not fenced.
     pub fences: BTreeMap<i64, i16>,
-    /// By producer ID, the time of last use, ms since the Unix epoch; absent on older volumes.
+    /// By producer ID, the time of last use, ms since the Unix epoch; absent in older files.
     pub seen_ms: BTreeMap<i64, i64>,
     /// Unknown keys that are not producer IDs.
     pub extra: Extra,
@@ -40,7 +42,8 @@ impl FencesFile {
         true
     }
 
-    /// Records a use of a fenced producer. This needs no write, since it can be queried again.
+    /// Records a use of a fenced producer, which delays its fence's expiry. This needs no write,
+    /// because the caller looks up the last use again before it expires a fence.
     pub fn touch(&mut self, pid: i64, at_ms: i64) {
         if self.fences.contains_key(&pid) {
             let seen = self.seen_ms.entry(pid).or_insert(at_ms);
@@ -137,7 +140,7 @@ enum Field<'a> {
     Unknown(&'a Value),
 }
 
-/// Entries with the producer ID as a string key, sorted as text like every map on the volume.
+/// Entries with the producer ID as a string key, sorted as text like the maps of all state files.
 fn keys<V: Copy>(map: &BTreeMap<i64, V>) -> Vec<(String, V)> {
     let keys = map.iter().map(|(pid, value)| (pid.to_string(), *value));
     let mut keys: Vec<_> = keys.collect();
@@ -145,7 +148,7 @@ fn keys<V: Copy>(map: &BTreeMap<i64, V>) -> Vec<(String, V)> {
     keys
 }
 
-// Every new session of a transactional ID rewrites the whole file, so avoid cloning it first.
+// Every InitProducerId that fences a producer rewrites the whole file, so avoid cloning it first.
 impl Serialize for FencesFile {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         let fences = keys(&self.fences).into_iter();

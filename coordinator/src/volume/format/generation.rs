@@ -1,4 +1,5 @@
-//! The field `generation` of a group's file: the members of its last completed generation.
+//! The field `generation` of a classic group's offsets file: the members of its last completed
+//! generation. It lets them keep their assignments after a restart or a change of coordinator.
 
 use std::sync::Arc;
 

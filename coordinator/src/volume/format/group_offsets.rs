@@ -40,13 +40,13 @@ pub struct GroupOffsetsFile {
     /// A field that other implementations write; preserved on rewrite.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<Value>,
-    /// The group; absent on older volumes.
+    /// The group; absent in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
     /// The group was deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
-    /// The next commit sequence number; absent on older volumes.
+    /// The next commit sequence number; absent in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seq: Option<u64>,
     /// The commit sequence number of each offset.
@@ -55,10 +55,10 @@ pub struct GroupOffsetsFile {
     /// Offsets of open transactions, by producer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub staged: Vec<StagedEntry>,
-    /// By producer ID, the number of the last transaction whose decision was applied.
+    /// By producer ID, the number of the last transaction that committed or aborted in this group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub applied_txn: BTreeMap<String, u64>,
-    /// By producer ID, the epoch of that transaction's records; absent on older volumes.
+    /// By producer ID, the epoch of that transaction's records; absent in older files.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub applied_epoch: BTreeMap<String, i16>,
     /// The ids that topics had when offsets were committed to them.
@@ -70,7 +70,8 @@ pub struct GroupOffsetsFile {
     /// When the group became empty, ms since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_since_ms: Option<i64>,
-    /// The fields `generation` and `consumerGroup`, and unknown ones.
+    /// The membership, in `generation` (classic) or `consumerGroup` (the KIP-848 roster of
+    /// members), and unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
 }
@@ -244,6 +245,7 @@ impl GroupOffsetsFile {
         file.fence.clone_from(&preserved.fence);
         file.seq = Some(table.next_seq());
         let staged = table.staged().iter();
+        // `planted` is false except in simulations that inject a bug.
         file.staged = staged
             .filter(|_| !planted(Fault::StagedInMemory))
             .map(|(id, txn)| staged_entry(*id, txn))
@@ -321,7 +323,8 @@ impl GroupOffsetsFile {
             .as_ref()
             .and_then(generation::from_value)
             .map(Arc::new);
-        // A release that does not know the field also keeps it in a tombstone.
+        // A release that does not know this field preserves it even in a tombstone, where it is
+        // stale.
         let stored = preserved
             .extra
             .remove(roster::FIELD)

@@ -1,4 +1,5 @@
-//! `producer_ids/kaas-<id>.json`: the first producer id, local to the broker, not yet reserved.
+//! `producer_ids/kaas-<id>.json`: how far a broker has reserved its own range of producer IDs. It
+//! is written before any ID of a block is used, so that no ID is reused after a restart (`INV-I1`).
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +9,7 @@ use super::{Extra, Format, FormatError};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct IdBlockFile {
-    /// First local value not yet reserved.
+    /// The first unreserved ID, relative to the start of the broker's range.
     pub next_block: i64,
     /// Unknown fields.
     #[serde(flatten)]

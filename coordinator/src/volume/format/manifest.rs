@@ -16,7 +16,7 @@ pub struct Manifest {
     pub high_watermark: i64,
     /// First offset.
     pub log_start_offset: i64,
-    /// The topic's ID, so that a recreated topic ignores the old manifest. Absent on older volumes.
+    /// The topic's ID, so that a recreated topic ignores the old manifest. Absent in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_id: Option<Uuid>,
     /// Unknown fields.

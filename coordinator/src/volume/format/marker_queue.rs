@@ -1,5 +1,7 @@
-//! `marker_queue/to-kaas-<id>/<pid>-<epoch>.json`: the markers and group decisions of one
-//! transaction that a broker is to apply. The receiver renames it to `.<txnSeq>.done`.
+//! `marker_queue/to-kaas-<id>/<pid>-<epoch>.json`: the file that a transaction coordinator writes
+//! where Kafka would send WriteTxnMarkers. It lists the partitions and groups in which the
+//! receiving broker must end one transaction. That broker confirms by renaming it to
+//! `.<txnSeq>.done`.
 
 use std::collections::BTreeMap;
 
@@ -25,21 +27,21 @@ pub struct MarkerQueueFile {
     pub producer_epoch: i16,
     /// `true` for COMMIT, `false` for ABORT.
     pub commit: bool,
-    /// The slot's owner epoch. Defaults to 0, the lowest, on older volumes.
+    /// The coordinator's epoch. Defaults to 0, the lowest, in older files.
     #[serde(default)]
     pub coordinator_epoch: i32,
     /// The partitions that need a marker.
     pub partitions: Vec<TopicPartitionsEntry>,
-    /// Number of the transaction; absent on older volumes.
+    /// Number of the transaction; absent in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub txn_seq: Option<u64>,
     /// The ids of the topics.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub topic_ids: BTreeMap<String, Uuid>,
-    /// Groups whose staged offsets must be committed or dropped.
+    /// Groups whose pending transactional offsets must be committed or dropped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
-    /// When it was written, ms since the Unix epoch; absent on older volumes.
+    /// When it was written, ms since the Unix epoch; absent in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enqueued_ms: Option<i64>,
     /// Unknown fields.
@@ -98,7 +100,7 @@ impl MarkerQueueFile {
         self.pending_work()
     }
 
-    /// A copy with the same decision that lists only the partitions and groups in `asked`.
+    /// A copy with the same decision that lists only the partitions and groups in `work`.
     #[must_use]
     pub fn with_work(&self, work: &PendingWork) -> Self {
         Self {

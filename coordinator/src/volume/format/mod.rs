@@ -1,4 +1,5 @@
-//! The JSON formats of the files on the volume, one module per file.
+//! The JSON formats of the state files on the volume (the directory tree that brokers share), one
+//! module per file.
 //!
 //! Files are compact JSON, with fields in struct order and maps sorted by key. Unknown fields are
 //! kept in `extra` and written back on update. Snapshots keep none, because each is rebuilt from

@@ -1,4 +1,5 @@
-//! The field `consumerGroup` of a group's file: the whole state of a consumer group.
+//! The field `consumerGroup` of a group's offsets file: the *roster*, meaning the epochs, members
+//! and assignments of a KIP-848 consumer group. The next coordinator resumes from it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -77,6 +78,7 @@ struct ClassicEntry {
 pub(super) fn to_value(roster: &Roster) -> Value {
     let (mut subscriptions, mut indexes) = (Vec::new(), BTreeMap::new());
     let members = roster.members.values().map(|member| {
+        // Equal subscriptions share one `Arc`, and are stored once.
         let index = indexes.entry(Arc::as_ptr(&member.subscription));
         let index = index.or_insert_with(|| {
             let Subscription { names, regex } = Subscription::clone(&member.subscription);

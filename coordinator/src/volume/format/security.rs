@@ -1,4 +1,5 @@
-//! `security/acls.json` and `security/credentials.json`.
+//! `security/acls.json` and `security/credentials.json`: the ACLs and SCRAM credentials that all
+//! brokers of a cluster enforce.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -83,6 +84,7 @@ impl fmt::Debug for Credential {
     }
 }
 
+/// Serializes bytes as Base64.
 mod encoded {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;

@@ -1,5 +1,6 @@
-//! Formats that only brokers with cluster support write: the `member` field of a registration, the
-//! `catalog` field of the assignment, and `secret.json`.
+//! Formats that let several brokers share one *volume* (data directory): the `member` field of a
+//! registration, the `catalog` field of the assignment, and `secret.json`. The fields are kept in
+//! `extra`, the map of keys that the enclosing struct does not declare.
 
 use std::collections::BTreeMap;
 
@@ -20,16 +21,19 @@ const INSTANCE: &str = "instance";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MemberInfo {
+    /// The log store, which must be the same on all brokers.
     pub(crate) store: String,
     /// The setting that keeps this broker from sharing the volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) exclusive: Option<String>,
+    /// The retention settings, which must be the same on all brokers.
     #[serde(default)]
     pub(crate) retention: String,
-    /// The minimum number of shards that the cluster should have.
+    /// The minimum number of shards (sets of partitions stored together) for the cluster.
     pub(crate) shards: u32,
     pub(crate) heartbeat_ms: u64,
     pub(crate) session_ms: u64,
+    /// The supported versions of the broker-to-broker protocol.
     pub(crate) peer_versions: Vec<u16>,
     /// HOST:PORT for other brokers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -59,11 +63,12 @@ pub(crate) struct CatalogTopic {
     pub(crate) name: String,
     pub(crate) id: Uuid,
     pub(crate) dir: String,
+    /// The shard of each partition.
     pub(crate) shards: Vec<u32>,
     pub(crate) configs: BTreeMap<String, String>,
 }
 
-/// `secret.json`.
+/// `secret.json`: the key with which brokers authenticate each other.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SecretFile {
     /// 32 bytes in base64.

@@ -1,5 +1,6 @@
-//! Incremental serialization of a transaction slot's file. A slot may hold very many IDs and a
-//! write changes few, so unchanged entries are copied from the previous bytes.
+//! Incremental serialization of the JSON file of a *slot*, one hash bucket of transactional IDs. A
+//! slot may hold very many IDs and a write changes few, so unchanged entries are copied from the
+//! previous bytes.
 
 use bytes::Bytes;
 use store_adapter::volume::sum::{CHECKSUM_LEN, append_checksum};
@@ -58,6 +59,7 @@ impl SlotEdit<'_> {
     pub fn add(&mut self, field: &[u8]) {
         let begin = self.text.len();
         self.text.extend_from_slice(field);
+        // A copy of the previous version's first field starts with `{`.
         if let Some(comma) = self.text.get_mut(begin) {
             *comma = b',';
         }

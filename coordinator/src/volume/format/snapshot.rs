@@ -1,5 +1,5 @@
-//! A partition's `producer-state.snapshot` and `txn-index.snapshot`, and their conversion to and
-//! from producer state.
+//! A partition's `producer-state.snapshot` and `txn-index.snapshot`, which let recovery skip most
+//! of the log, and their conversion to and from the in-memory [`Image`] of producer state.
 //!
 //! A snapshot holds durable state up to a recorded offset. It is used only if its last batch is in
 //! the log with the same CRC (`INV-P4`). An empty file means that there is no snapshot. The index
@@ -38,7 +38,7 @@ pub struct ProducerSnapshot {
     /// Producers, by id.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub entries: Vec<ProducerEntry>,
-    /// Offset after the last covered batch. If absent (older volumes), the snapshot is ignored.
+    /// Offset after the last covered batch. If absent (older files), the snapshot is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_end_offset: Option<i64>,
     /// Leader epoch of the writer.
@@ -47,7 +47,7 @@ pub struct ProducerSnapshot {
     /// The last batch that is covered; absent for an empty log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_batch: Option<LastBatch>,
-    /// The topic's ID; absent on older volumes.
+    /// The topic's ID; absent in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_id: Option<Uuid>,
 }
@@ -88,7 +88,7 @@ pub struct RecentBatch {
     pub last_seq: i32,
     /// First offset.
     pub base_offset: i64,
-    /// Last offset. If absent (older volumes), it is computed from the sequences.
+    /// Last offset. If absent (older files), it is computed from the sequences.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_offset: Option<i64>,
     /// Largest record timestamp, ms.
@@ -121,7 +121,7 @@ pub struct TxnIndexSnapshot {
     /// Aborted transactions, by last offset.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aborted: Vec<AbortedEntry>,
-    /// Offset after the last covered batch. If absent (older volumes), the snapshot is ignored.
+    /// Offset after the last covered batch. If absent (older files), the snapshot is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_end_offset: Option<i64>,
     /// Leader epoch of the writer.
@@ -130,7 +130,7 @@ pub struct TxnIndexSnapshot {
     /// The last batch that is covered; absent for an empty log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_batch: Option<LastBatch>,
-    /// The topic's ID; absent on older volumes.
+    /// The topic's ID; absent in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_id: Option<Uuid>,
 }
@@ -153,7 +153,7 @@ pub struct AbortedEntry {
     pub first_offset: i64,
     /// Offset of its marker.
     pub last_offset: i64,
-    /// Last stable offset just after its marker; absent on older volumes.
+    /// Last stable offset just after its marker; absent in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_stable_offset: Option<i64>,
 }
@@ -270,6 +270,7 @@ fn check_entry(entry: &ProducerEntry, end: i64) -> Result<(), String> {
 
 fn last_offset(batch: &RecentBatch) -> i64 {
     batch.last_offset.unwrap_or_else(|| {
+        // Sequence numbers wrap from `i32::MAX` to 0.
         let records = (i64::from(batch.last_seq) - i64::from(batch.first_seq)) & 0x7fff_ffff;
         batch.base_offset.saturating_add(records)
     })
@@ -381,7 +382,7 @@ pub struct Restored {
 
 /// Combines a partition's two snapshots. Inconsistent content is an error, treated as corruption.
 ///
-/// Returns `None` if the whole log must be replayed: a snapshot has no end offset (older volumes)
+/// Returns `None` if the whole log must be replayed: a snapshot has no end offset (older files)
 /// or belongs to another topic, or the index covers less than the producer state.
 pub fn restore(
     producers: &ProducerSnapshot,

@@ -1,4 +1,4 @@
-//! Timestamp formatting.
+//! Formats human-readable timestamps, such as those in `assignment.json`.
 
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, datetime};

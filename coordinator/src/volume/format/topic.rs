@@ -1,4 +1,5 @@
-//! `<topic>/.config.json` and `<topic>/.topic-id.json`.
+//! `<topic>/.config.json` and `<topic>/.topic-id.json`: the controller's durable record of a
+//! topic's configs, ID and partitions.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +19,10 @@ pub struct TopicIdFile {
     /// Its name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Number of partitions. If absent (older volumes), the partition directories determine it.
+    /// Number of partitions. If absent (older files), the partition directories determine it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u32>,
-    /// Shard of each partition; absent in older volumes: shard 0.
+    /// For each partition, the shard (unit of storage) that holds it. If absent, all use shard 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<Vec<u32>>,
     /// Whether the topic was deleted.

@@ -1,5 +1,6 @@
-//! `txn_history/slot-<n>/<epoch>-<seq>.jsonl`: transaction state transitions and their causes, one
-//! per line. A crash may tear a file's last line, which loses only that line.
+//! `txn_history/slot-<n>/<epoch>-<seq>.jsonl`: the state transitions in one slot (hash bucket) of
+//! transactional IDs, one per line, for operators to inspect. A crash may tear a file's last line,
+//! which loses only that line.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,5 @@
-//! `txn_state/slot-<n>.json`: the state of one slot's transactional IDs, and its conversion to and
-//! from [`TxnEntry`].
+//! `txn_state/slot-<n>.json`: the state of the transactional IDs that hash to one *slot*, and its
+//! conversion to and from [`TxnEntry`]. A slot corresponds to a partition of `__transaction_state`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,7 +49,8 @@ pub struct ClientEntry {
     pub software: String,
 }
 
-/// The markers and offset decisions that one broker has not acknowledged.
+/// The markers and offset decisions (commit or drop a group's transactional offsets) that one
+/// broker has not acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PendingBrokerEntry {
@@ -118,7 +119,7 @@ pub struct TxnEntryFile {
     /// The client that requested the last change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<ClientEntry>,
-    /// The slot's epoch at the last decision.
+    /// The coordinator's epoch at the last commit or abort.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coordinator_epoch: Option<i32>,
     /// Transaction protocol version of the last request.
@@ -243,6 +244,7 @@ impl TxnEntryFile {
             ));
         }
         let begun = prepared || self.state == TxnState::Ongoing;
+        // This violates `INV-T2`, which the simulation may do on purpose by planting a bug.
         if begun && !self.owed.is_empty() && !planted(Fault::GateLeftOut) {
             return Some(format!(
                 "the state is {}, but an earlier transaction still has pending markers",

@@ -1,5 +1,6 @@
-//! Facts of the admin, inspection and connection setup APIs. Fault rules match none of their
-//! fields, and their authorization rules build their own responses.
+//! Where the error metric finds the error codes in responses of the admin, inspection and
+//! connection setup APIs. The other accessors in [`Facts`] are empty: fault injection matches none
+//! of these requests' fields, and authorization builds its own rejections for them.
 
 use super::{Facts, Table};
 

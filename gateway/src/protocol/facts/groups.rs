@@ -1,4 +1,5 @@
-//! Facts of the APIs that group members send.
+//! Accessors ([`Facts`]) for the APIs that group members send: the error codes that metrics count,
+//! the fields that fault injection matches, and how to build a response that rejects the request.
 
 use super::{Facts, Table};
 
@@ -80,6 +81,7 @@ impl Table {
         group: |it| Some(it.groups.first().map_or(&it.group_id, |it| &it.group_id)),
         any_topic: |_, _| false,
         reject: Some(|request, body, version, error| {
+            // The error is per partition in v1, top-level in v2-7, and per group from v8.
             if (2..8).contains(&version) {
                 body.error_code = error.code();
             }

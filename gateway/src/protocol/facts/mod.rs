@@ -1,4 +1,5 @@
-//! What metrics, authorization and fault injection need to know about each API.
+//! Per-API accessors, called *facts*, that let metrics, authorization and fault injection handle
+//! every API alike: list a response's error codes, read a request's IDs, or reject the request.
 //!
 //! Each row of `api_list!` needs a constant of the same name in [`Table`], or the crate does not
 //! compile. The files of this folder hold those constants, by API family.

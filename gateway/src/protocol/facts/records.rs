@@ -1,4 +1,5 @@
-//! Facts of the APIs that find, write and read records.
+//! Accessors ([`Facts`]) for the APIs that find, write and read records: the error codes that
+//! metrics count, the fields that fault injection matches, and how to reject a whole request.
 
 use kafka_protocol::error::ResponseError;
 

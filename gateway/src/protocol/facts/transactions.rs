@@ -1,4 +1,5 @@
-//! Facts of the APIs that transactional producers send.
+//! Accessors ([`Facts`]) for the APIs that transactional producers send: the error codes that
+//! metrics count, the fields that fault injection matches, and how to reject a whole request.
 
 use super::{Facts, Table};
 use crate::protocol::api::ADD_PARTITIONS_BATCHED_FROM;

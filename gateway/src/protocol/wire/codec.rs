@@ -61,6 +61,7 @@ trait Reply {
 impl<T: Encodable + HeaderVersion> Reply for T {
     fn encode(&self, version: i16, correlation_id: i32) -> anyhow::Result<EncodedReply> {
         let flexible_header = T::header_version(version) >= 1;
+        // The header is the correlation ID and, if flexible, an empty list of tagged fields.
         let len = 4 + usize::from(flexible_header) + self.compute_size(version)?;
         let mut buffer = BytesMut::with_capacity(4 + len);
         buffer.put_u32(u32::try_from(len)?);
@@ -79,6 +80,7 @@ impl<T: Encodable + HeaderVersion> Reply for T {
     }
 }
 
+// `Wide` pairs a potentially large body with its memory reservation, `room`.
 impl<T: Reply> Reply for Wide<T> {
     fn encode(&self, version: i16, correlation_id: i32) -> anyhow::Result<EncodedReply> {
         self.body.encode(version, correlation_id)

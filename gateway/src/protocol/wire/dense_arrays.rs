@@ -1,5 +1,6 @@
-//! Requests that consist mostly of one array of minimal elements, the worst case for decoded size
-//! per byte on the wire. There is one for each array of each API, in its oldest and newest version.
+//! Test requests that consist mostly of one array of minimal elements, the worst case for decoded
+//! size per byte on the wire. There is one for each array of each API, in its oldest and newest
+//! version.
 
 use bytes::BufMut;
 

@@ -1,4 +1,5 @@
-//! Encodes Fetch responses. Stored batches are sent unchanged, and large ones are not copied.
+//! Encodes Fetch responses without the `kafka-protocol` encoder, which would copy all records into
+//! one buffer. Stored batches are sent unchanged, and large ones are not copied.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
@@ -107,6 +108,7 @@ pub(super) fn encode(
         references: SmallVec::new(),
         referenced_len: 0,
     };
+    // A placeholder for the length, which `finish` fills in.
     encoder.buffer.put_u32(0);
     encoder.buffer.put_i32(correlation_id);
     encoder.no_tags();
@@ -171,6 +173,7 @@ impl Encoder {
             self.topic(topic)?;
         }
         if self.version >= NODE_ENDPOINTS_FROM && !reply.node_endpoints.is_empty() {
+            // The number of tagged fields.
             self.buffer.put_u8(1);
             self.node_endpoints(&reply.node_endpoints)?;
         } else {
@@ -244,7 +247,8 @@ impl Encoder {
         Ok(())
     }
 
-    /// Writes tag 0 `diverging_epoch` and tag 1 `current_leader`, omitting default values.
+    /// Writes tag 0 `diverging_epoch` (13 bytes) and tag 1 `current_leader` (9 bytes), omitting
+    /// default values. Each starts with its tag and size.
     fn partition_tags(&mut self, partition: &FetchPartitionReply) {
         let diverging = partition.diverging_epoch.filter(|tag| *tag != (-1, -1));
         let leader = partition.current_leader.filter(|tag| *tag != (-1, -1));
@@ -268,6 +272,7 @@ impl Encoder {
     fn node_endpoints(&mut self, endpoints: &[(i32, StrBytes, i32)]) -> anyhow::Result<()> {
         let mut size = varint_len(compact(endpoints.len())?);
         for (_, host, _) in endpoints {
+            // Node ID, host, port, null rack, and no tagged fields.
             size += 4 + varint_len(compact(host.len())?) + host.len() + 4 + 1 + 1;
         }
         self.buffer.put_u8(0);

@@ -60,8 +60,8 @@ pub struct Header {
     pub client_id: Option<StrBytes>,
 }
 
-/// Splits a frame (without its length) into header and body. The version gate checks the version
-/// instead, because ApiVersions gets a response in any version.
+/// Splits a frame (without its length) into header and body. It does not check the version, because
+/// ApiVersions gets a response in any version.
 ///
 /// # Errors
 /// [`CloseReason::UnsupportedKey`] for an unsupported key, [`CloseReason::Malformed`] for a

@@ -1,4 +1,5 @@
-//! Static schemas of the supported requests, for the frame guard.
+//! Static schemas of the supported requests. Each frame is validated against its schema before it
+//! is decoded, so that a false length cannot cause a huge allocation (`INV-W1`).
 //!
 //! They restate what the `kafka-protocol` decoder reads, field by field, and add what it does not
 //! check: where null is allowed (Kafka's `nullableVersions`). Property tests check that schemas and
@@ -123,7 +124,7 @@ pub(super) struct Message {
 
 /// Default limit on the array elements in a frame.
 const ELEMENTS: usize = 65_536;
-/// The limit for Produce and Fetch, which may name every partition of a large cluster.
+/// The limit for requests that may name every partition of a large cluster, such as Fetch.
 const ELEMENTS_DATA: usize = 262_144;
 
 const BOOLEAN: Kind = Kind::Fixed(1);

@@ -1,4 +1,6 @@
-//! A wrapper for responses that can be large even if their request is small.
+//! A wrapper for *wide* responses: those that can be large even if their request is small, such as
+//! Metadata. They count against a memory budget, so that clients that do not read their responses
+//! cannot exhaust the broker's memory.
 
 use std::ops::{Deref, DerefMut};
 

@@ -1,4 +1,6 @@
-//! JoinGroup.
+//! JoinGroup in a classic group: admits a new, rejoining or static member, and decides whether to
+//! rebalance. A request that must wait for the join phase to end is *parked*: the caller gets a
+//! token now, and the response with that token later.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use super::{
 use crate::machine::group::{GroupError, Now};
 
 impl ClassicGroup {
-    /// Handles JoinGroup. `unique` generates the unique suffix of a new member ID. The caller has
+    /// Handles JoinGroup. `new_id` generates the unique suffix of a new member ID. The caller has
     /// already validated the group ID and session timeout.
     pub fn join(
         &mut self,
@@ -114,6 +116,7 @@ impl ClassicGroup {
             return self.replace_static(join, &old, &id, ctx);
         }
         if join.instance_id.is_none() && join.requires_member_id {
+            // KIP-394: issue the ID now, and add the member when it rejoins with that ID.
             let key = TimerKey::Session(id.clone());
             self.timers
                 .set(key, ctx.now.mono_ms, join.session_timeout_ms);

@@ -1,4 +1,5 @@
-//! The members of a classic group, with running totals over them.
+//! The members of a classic group, with running totals so that a request need not scan them. A
+//! *parked* request is a JoinGroup or SyncGroup that is waiting for its response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -14,7 +14,7 @@ pub const PENDING_BYTES_MAX: usize = 16 << 20;
 /// Fixed memory overhead per entry, in bytes.
 const ENTRY_OVERHEAD: usize = 256;
 
-/// Pending members, by id and by age.
+/// Pending members, by ID and by age. Each `u64` is an insertion sequence number.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pending {
     by_id: BTreeMap<MemberId, u64>,

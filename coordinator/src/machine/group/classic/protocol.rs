@@ -1,4 +1,5 @@
-//! Requests, responses and effects of the classic group state machine.
+//! Requests, responses and effects of the classic group state machine, independent of the wire
+//! format. A JoinGroup or SyncGroup that must wait for other members is *parked*.
 
 use std::borrow::Borrow;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! The phases of a rebalance: start it, wait for or remove members, and begin a generation.
+//! The phases of a classic group's rebalance: start it, wait for or remove members, and begin a
+//! generation. JoinGroup and SyncGroup requests are *parked* (left pending) until their phase ends.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -78,6 +79,7 @@ impl ClassicGroup {
         self.members.len() == self.members.parked_join() && self.pending.is_empty()
     }
 
+    /// Handles the join timer. An initial phase is extended while new members keep arriving.
     fn end_join_phase(&mut self, ctx: &mut CallContext<'_>) {
         if let JoinPhase::Initial {
             delay_ms,

@@ -1,4 +1,5 @@
-//! SyncGroup, Heartbeat, LeaveGroup.
+//! SyncGroup, Heartbeat and LeaveGroup in a classic group. A SyncGroup is *parked* (left pending
+//! under a token) until the leader's assignment arrives.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,6 +66,7 @@ impl ClassicGroup {
                 let token = self.token();
                 let member = self.members.get_mut(id);
                 let old = member.and_then(|member| member.parked_sync.replace(token));
+                // The member's earlier request still needs a response (INV-G1).
                 if let Some(old) = old {
                     ctx.respond(DelayedResponse::Sync(
                         old,

@@ -1,4 +1,5 @@
-//! The last completed generation of a group, from which the next coordinator resumes.
+//! The last completed generation of a classic group. It is stored with the group's offsets, so that
+//! members can continue without a rebalance after a restart or a change of coordinator.
 
 use std::sync::Arc;
 
@@ -40,7 +41,8 @@ pub(crate) struct StoredMember {
 }
 
 impl StoredMember {
-    /// An upper bound of its size in JSON: six bytes for an escape, and Base64.
+    /// An upper bound on its size in JSON: 256 bytes of field names and numbers, up to six bytes
+    /// per escaped byte of text, and Base64 for binary fields.
     fn bytes(&self) -> usize {
         let ids = [&self.instance_id, &self.replaced_id].into_iter().flatten();
         let texts = ids.chain([&self.id, &self.client_id, &self.client_host]);

@@ -1,4 +1,6 @@
-//! The `uniform` and `range` assignors. They identify members by index.
+//! The server-side `uniform` and `range` assignors (KIP-848), which compute each member's target
+//! partitions. Members and subscriptions are identified by index. A member's *load* is its number
+//! of partitions.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -103,6 +105,7 @@ impl<'a> Input<'a> {
     }
 }
 
+/// Keeps the existing assignments, assigns the remaining partitions, then evens out the loads.
 fn uniform(pools: &mut [Pool<'_>], before: &[&Partitions]) {
     let owners = before.iter().enumerate();
     let owners = owners.flat_map(|(member, target)| target.iter().map(move |it| (*it, member)));
@@ -128,7 +131,7 @@ fn uniform(pools: &mut [Pool<'_>], before: &[&Partitions]) {
     }
 }
 
-/// Members with their loads, the least loaded first.
+/// A min-heap of `(load, member)`.
 type LoadHeap = BinaryHeap<Reverse<(usize, usize)>>;
 
 impl Pool<'_> {

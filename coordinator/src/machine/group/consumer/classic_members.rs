@@ -1,5 +1,6 @@
-//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup in a consumer group. No member leads: JoinGroup
-//! reports the owned partitions and reconciles, and SyncGroup returns the result.
+//! Serves classic-protocol members of a KIP-848 consumer group, so that clients can migrate one at
+//! a time. There is no group leader: JoinGroup reports the owned partitions and reconciles, and
+//! SyncGroup returns the result. `roster` is the group's stored epochs and members.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::machine::group::classic::{
 use crate::machine::group::subscription::{self, ByTopic};
 
 impl ConsumerGroup {
-    /// Handles JoinGroup. `unique` generates a new member ID.
+    /// Handles JoinGroup. `new_id` generates a new member ID.
     pub(crate) fn classic_join(
         &mut self,
         join: &Join,
@@ -87,6 +88,7 @@ impl ConsumerGroup {
             classic: described.classic,
             ..old.as_deref().cloned().unwrap_or_default()
         };
+        // A JoinGroup counts as a heartbeat with the joining epoch, 0, and no regex.
         self.update(old.as_deref(), member, (0, None), ctx)?;
         let member = self.reconcile(id, 0, Some(&owned))?;
         // The member now has a full rebalance timeout to send SyncGroup.
@@ -95,7 +97,7 @@ impl ConsumerGroup {
         Ok(member)
     }
 
-    /// The first protocol in `among` that every classic member supports.
+    /// The first protocol in `candidates` that every classic member supports.
     pub(super) fn common_protocol<'a>(&self, among: &'a [Protocol]) -> Option<&'a Arc<str>> {
         let members = self.roster.members.values().filter(|it| it.is_classic());
         let supports =
@@ -128,6 +130,8 @@ impl ConsumerGroup {
         })
     }
 
+    /// Handles Heartbeat. `REBALANCE_IN_PROGRESS (27)` makes an unreconciled member rejoin, unless
+    /// it is only waiting for other members to revoke its target partitions.
     pub(crate) fn classic_heartbeat(
         &mut self,
         caller: Caller<'_>,
@@ -149,7 +153,7 @@ impl ConsumerGroup {
         Err(GroupError::RebalanceInProgress)
     }
 
-    /// Operators also remove members of the consumer protocol this way.
+    /// Handles LeaveGroup. Operators also remove members of the consumer protocol this way.
     pub(crate) fn classic_leave(
         &mut self,
         leaving: &Leaving,

@@ -1,4 +1,5 @@
-//! Validates the member and its epoch in offset commits and fetches.
+//! Validates the member and its epoch in the offset commits and fetches of a KIP-848 consumer
+//! group, so that a former owner of a partition cannot overwrite its offset.
 
 use super::{ConsumerError, ConsumerGroup, Member};
 use crate::machine::group::GroupError;
@@ -13,6 +14,7 @@ impl ConsumerGroup {
         has_epoch: bool,
         offsets: &[NewOffset],
     ) -> Result<(), ConsumerError> {
+        // An empty group accepts commits from non-members, such as admin clients.
         if epoch < 0 && self.roster.members.is_empty() {
             return Ok(());
         }
@@ -32,7 +34,7 @@ impl ConsumerGroup {
         Err(stale(member))
     }
 
-    /// TxnOffsetCommit. A producer that names no member is not checked.
+    /// Validates a TxnOffsetCommit. A producer that names no member is not checked.
     pub(crate) fn check_txn_commit(
         &self,
         caller: Caller<'_>,
@@ -46,7 +48,7 @@ impl ConsumerGroup {
             .map_err(ConsumerError::classic)
     }
 
-    /// OffsetFetch.
+    /// Validates an OffsetFetch.
     pub(crate) fn check_fetch(&self, member_id: &str, epoch: i32) -> Result<(), ConsumerError> {
         let member = self.member(member_id)?;
         (epoch == member.epoch)

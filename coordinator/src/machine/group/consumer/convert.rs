@@ -1,4 +1,5 @@
-//! Online migration between classic groups and consumer groups.
+//! Online migration between classic groups and consumer groups (KIP-848). Members keep their IDs
+//! and partitions. A `Roster` holds a consumer group's epochs and members.
 
 use std::sync::Arc;
 
@@ -52,6 +53,7 @@ impl ConsumerGroup {
             });
         }
         // During a cooperative rebalance, a member may still own partitions that are unassigned.
+        // Each partition goes to the first member that lists it, so assignments take precedence.
         for (index, partitions) in claims.into_iter().chain(owned) {
             for partition in partitions.into_iter().filter(|it| group.held.insert(*it)) {
                 members[index].target.insert(partition);

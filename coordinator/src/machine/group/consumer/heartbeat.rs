@@ -1,4 +1,5 @@
-//! ConsumerGroupHeartbeat: identifies the member and applies the request's changes.
+//! ConsumerGroupHeartbeat (KIP-848): identifies the member, applies the request's changes to the
+//! *roster* (the group's stored epochs and members), and returns the member's assignment.
 
 use std::sync::Arc;
 
@@ -29,6 +30,7 @@ impl Heartbeat {
         subscribes && self.rebalance_timeout_ms.is_some() && self.owned.is_some()
     }
 
+    /// Returns `old` updated with the fields that this request sets.
     fn applied_to(&self, old: &Member) -> Member {
         let mut subscription = old.subscription.clone();
         if let Some(names) = self.names.as_ref().filter(|it| **it != subscription.names) {
@@ -102,6 +104,7 @@ impl ConsumerGroup {
     ) -> Result<HeartbeatReply, ConsumerError> {
         let mut member = Member::clone(self.find(request.caller())?);
         if request.epoch == STATIC_LEAVE_EPOCH {
+            // The assignment is reserved for the next member with this instance ID.
             member.epoch = STATIC_LEAVE_EPOCH;
             member.revoking.clear();
             member.assigned.values_mut().for_each(|epoch| *epoch = 0);
@@ -167,7 +170,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// The new resolution of the member's regex, if the request carries one.
+    /// The topics that match the member's regex, if the caller supplied them. Fails with
+    /// `Unresolved` if it did not and the last resolution is missing or out of date.
     fn resolution<'a>(
         &self,
         member: &Member,

@@ -46,7 +46,7 @@ pub use self::{CallContext as Turn, HeartbeatReply as Beat};
 
 /// Maximum bytes of a group's members, subscriptions and resolved regexes in its file.
 const BYTES_MAX: usize = 16 << 20;
-/// The memory per partition, counting its entries in a target, an assignment and `held`.
+/// The memory per partition: its entries in a target, an assignment and `owned_partitions`.
 const PARTITION_BYTES: usize = 128;
 
 /// Why a member would be removed.
@@ -67,11 +67,12 @@ pub struct ConsumerGroup {
     assigned_at: Option<u64>,
     /// The revision of the cluster's topics that the roster was last compared with.
     revision: Option<Revision>,
-    /// The revision that each regex was resolved against, and when.
+    /// For each regex, the topics revision and monotonic time in ms of its last resolution.
     resolved: BTreeMap<Arc<str>, (Revision, u64)>,
     // The rest is derived from the roster.
     /// The partitions that any member is assigned or is still revoking.
     held: Partitions,
+    /// Member IDs by group instance ID.
     by_instance: BTreeMap<Arc<str>, Arc<str>>,
     /// Equal subscriptions are shared. This counts the members of each.
     subscriptions: BTreeMap<Arc<Subscription>, usize>,
@@ -196,6 +197,7 @@ impl ConsumerGroup {
         members.insert(member.id.clone(), Arc::new(member));
     }
 
+    /// Adds a member to the fields that are derived from the roster.
     fn index(&mut self, member: &Member) {
         self.held.extend(member.holds());
         let instance = member.instance_id.clone();
@@ -224,6 +226,8 @@ impl ConsumerGroup {
         Some(member)
     }
 
+    /// Drops one reference to a subscription. The last one removes it, along with its regex's
+    /// topics unless another subscription has the same regex.
     fn release(&mut self, subscription: &Subscription) {
         if let Some(users @ 2..) = self.subscriptions.get_mut(subscription) {
             *users -= 1;

@@ -8,7 +8,7 @@ use super::{Assignor, ConsumerConfig, Names, Partitions, Timing};
 use crate::machine::group::classic::GroupEvent;
 use crate::machine::group::{GroupError, Now};
 
-/// Changes whenever the topics of the cluster may have changed.
+/// An opaque version of the cluster's topic metadata. It changes whenever the topics may have.
 pub type Revision = (u64, u64);
 
 /// A snapshot of the cluster's topics.

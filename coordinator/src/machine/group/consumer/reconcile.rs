@@ -1,4 +1,6 @@
-//! Moves one member towards its target.
+//! KIP-848 reconciliation: moves one member towards its target assignment. The member first revokes
+//! the partitions outside its target, and only then gets the new epoch and partitions. The result
+//! goes into `roster`, the group's stored epochs and members.
 
 use std::sync::Arc;
 
@@ -6,8 +8,8 @@ use super::{CallContext, ConsumerGroup, Held, Member, Partition, Partitions};
 use crate::machine::group::GroupError;
 
 impl ConsumerGroup {
-    /// Advances a member as far as its owned partitions allow. It receives a partition only once no
-    /// other member holds it (INV-G3).
+    /// Advances a member, given the `epoch` and `owned` partitions in its request. It receives a
+    /// partition only once no other member owns it (INV-G3).
     pub(super) fn reconcile(
         &mut self,
         id: &str,

@@ -1,4 +1,6 @@
-//! The *roster*: the state of a consumer group that is stored in its file.
+//! The *roster*: the epochs, members and assignments of a KIP-848 consumer group. It is stored in
+//! the group's file, so that the next coordinator can resume from it. In the size bounds, constant
+//! terms allow for JSON field names and punctuation, and 4/3 for Base64.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Computes the target assignment, and decides when to recompute it.
+//! Computes the target assignment of a KIP-848 consumer group, and decides when to recompute it.
+//! The targets go into `roster`, the group's stored epochs and members.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,10 +56,11 @@ impl ConsumerGroup {
     fn assign(&mut self, ctx: &mut CallContext<'_>) {
         let (assignor, before) = (self.preferred_assignor(ctx), self.roster.clone());
         let mut members: Vec<&Member> = before.members.values().map(Arc::as_ref).collect();
-        // Static members come first, so that a replacement keeps its place.
+        // Static members come first, by instance ID, so that a replacement keeps its index.
         members.sort_by_key(|it| (it.instance_id.is_none(), &it.instance_id));
         let (mut input, mut indexes) = (Input::default(), BTreeMap::new());
         for member in &members {
+            // Equal subscriptions share one `Arc`, so the pointer identifies them.
             let index = indexes.entry(Arc::as_ptr(&member.subscription));
             let index = index.or_insert_with(|| {
                 let names = before.names(&member.subscription);

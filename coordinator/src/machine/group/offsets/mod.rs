@@ -1,9 +1,9 @@
-//! The offsets of one group.
+//! The offsets of one group: committed, or *staged* in an open transaction.
 //!
-//! [`OffsetBook`] has two tables: the *durable* one, which OffsetFetch reads, and the one *ahead*
-//! of it, which includes every prepared change. A write takes a snapshot of the ahead table, called
-//! an *image*, which becomes the durable table when the write succeeds. Any number of changes thus
-//! share one write, and none is visible before it is durable (INV-G2).
+//! [`OffsetBook`] has two tables: the *durable* one, which OffsetFetch reads, and the *working*
+//! one, which also has every *prepared* (not yet written) change. A write takes an *image*, a
+//! snapshot of the working table, which becomes the durable table when the write succeeds. Any
+//! number of changes thus share one write, and none is visible before it is durable (INV-G2).
 //!
 //! A write that definitely failed discards all prepared changes. After a write with an unknown
 //! outcome, no change is accepted until the file has been read and rewritten. The rewrite is needed
@@ -113,7 +113,7 @@ impl Default for OffsetBook {
 }
 
 impl OffsetBook {
-    /// The book of a group whose file has `table`.
+    /// The state of a group whose file has `table`.
     pub fn restore(table: OffsetTable) -> Self {
         let table = Arc::new(table);
         Self {
@@ -125,7 +125,7 @@ impl OffsetBook {
         }
     }
 
-    /// The book of a group whose file is still to be read.
+    /// The state of a group whose file is still to be read.
     pub fn unread() -> Self {
         Self {
             file_state: FileState::Unread,
@@ -190,8 +190,8 @@ impl OffsetBook {
         self.is_settled() && change <= self.concluded
     }
 
-    /// Prepares a change that adds at most `grows` bytes. If that fits, no rollback copy is needed,
-    /// so the ahead table is copied only once per write, while it is shared.
+    /// Prepares a change that adds at most `growth` bytes. If that fits, no rollback copy is
+    /// needed, so the working table is copied only once per write, while it is shared.
     fn prepare_bounded(
         &mut self,
         grows: usize,
@@ -303,8 +303,8 @@ impl OffsetBook {
         })
     }
 
-    /// Prepares the removal of all offsets of deleted topics. `gone` receives each topic's name and
-    /// its ID at commit time, if known.
+    /// Prepares the removal of all offsets of deleted topics. `is_deleted` receives each topic's
+    /// name and its ID at commit time, if known.
     pub fn purge(
         &mut self,
         gone: impl Fn(&str, Option<Uuid>) -> bool,
@@ -384,12 +384,12 @@ impl OffsetBook {
             members.record_in(table);
             (table.generation, table.roster) = (Some(generation.clone()), None);
         });
-        // While the book is unsettled no SyncGroup succeeds, and the next one retries this.
+        // While the file is out of sync no SyncGroup succeeds, and the next one retries this.
         noted.map(drop).unwrap_or_default();
     }
 
-    /// Prepares a write of a consumer group's state. Returns the change that a response must wait
-    /// for. An empty roster does not recreate a deleted group.
+    /// Prepares a write of a consumer group's epochs and members, its `roster`. Returns the change
+    /// that a response must wait for. An empty roster does not recreate a deleted group.
     pub(crate) fn record_roster(
         &mut self,
         roster: &Arc<Roster>,
@@ -444,7 +444,7 @@ impl OffsetBook {
     }
 
     /// Records a write that definitely failed, and discards all prepared changes, including those
-    /// after the image. Returns the last concluded change.
+    /// after the image. Returns the last completed change.
     pub fn not_written(&mut self) -> Change {
         if self.file_state == FileState::Settled {
             self.drop_prepared();

@@ -2,8 +2,8 @@
 //!
 //! In an empty group that once had members, the retention period starts when it became empty. In a
 //! group that never had members, it starts at each commit. In a stable group, only offsets of
-//! unsubscribed topics expire, counted from their commit. A partition with a staged offset never
-//! expires.
+//! unsubscribed topics expire, counted from their commit. An offset never expires while an open
+//! transaction has staged another for its partition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ pub enum Retention<'a> {
 }
 
 impl OffsetBook {
-    /// The partitions whose offsets have expired in the ahead table.
+    /// The partitions whose offsets have expired, counting changes that are not written yet.
     pub fn expired(
         &self,
         now_ms: i64,

@@ -1,5 +1,6 @@
-//! Upper bounds on the size of table entries in the group's file. They let a change be rejected
-//! before it makes the file too large to read back.
+//! Upper bounds on the JSON size of a group's offset table. They let a change be rejected before it
+//! makes the group's file too large to read back. *Staged* offsets belong to an open transaction.
+//! Small constant terms allow for punctuation and a partition number or UUID.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ pub(super) const DECIDED_BYTES_MAX: usize = BYTES_MAX + BYTES_MAX / 4;
 const ENTRY: usize = 192;
 /// The braces and field names of a file without entries.
 pub(super) const EMPTY: usize = 512;
-/// One entry of `appliedTxn`, and one of `appliedEpoch`.
+/// The record of a producer's last ended transaction: its `appliedTxn` and `appliedEpoch` entries.
 pub(super) const APPLIED: usize = 80;
 
 /// Bytes of a JSON string without its quotes, as it is written.
@@ -39,7 +40,7 @@ pub(super) fn of_new(offsets: &[NewOffset]) -> usize {
     offsets.iter().map(one).sum()
 }
 
-/// The bytes that `offsets` add. `before` returns the metadata of the offset that each replaces.
+/// The bytes that `offsets` add. `old_metadata` looks up the offset that each replaces.
 pub(super) fn growth<'a>(
     offsets: &[NewOffset],
     before: impl Fn(&NewOffset) -> Option<&'a Arc<str>>,

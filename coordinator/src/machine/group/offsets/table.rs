@@ -1,4 +1,5 @@
-//! A snapshot of a group's offsets, and the operations that modify it.
+//! The in-memory form of a group's file: committed offsets, offsets *staged* by open transactions,
+//! and membership. Every operation maintains an upper bound on the file's size.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,11 +21,11 @@ pub struct Committed {
     pub leader_epoch: Option<i32>,
     /// The client's metadata.
     pub metadata: Arc<str>,
-    /// When it was committed, ms since the Unix epoch; `None` on older volumes.
+    /// When it was committed, ms since the Unix epoch; `None` in older files.
     pub commit_ms: Option<i64>,
     /// The expiry time, if the client set a retention (OffsetCommit v2-4), ms since the Unix epoch.
     pub expire_ms: Option<i64>,
-    /// Its commit number within the group. `None`, on older volumes, is lower than any number.
+    /// Its commit number within the group. `None`, in older files, is lower than any number.
     pub seq: Option<u64>,
 }
 
@@ -63,10 +64,10 @@ impl StagedTxn {
     }
 }
 
-/// The last decided transaction of a producer.
+/// A producer's last committed or aborted transaction, kept to detect late and duplicate requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Applied {
-    /// The epoch of its records. `None` on older volumes, where only `txn_seq` is compared.
+    /// The epoch of its records. `None` in older files, where only `txn_seq` is compared.
     pub epoch: Option<ProducerEpoch>,
     /// Number of the transaction.
     pub txn_seq: u64,

@@ -1,8 +1,9 @@
 //! Offsets that are committed with a transaction.
 //!
-//! Staged offsets are invisible until the transaction is decided. A decision is one atomic change.
-//! A staged offset replaces a committed one only if its commit number is higher. The transaction's
-//! number is recorded, so a duplicate decision changes nothing.
+//! TxnOffsetCommit *stages* offsets, which stay invisible until the transaction is *decided*
+//! (committed or aborted). A decision is one atomic change. A staged offset replaces a committed
+//! one only if its commit number is higher. The transaction's number is recorded, so a duplicate
+//! decision changes nothing. Changes are *prepared* in the working table, and written later.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +35,7 @@ impl NewTxn {
 }
 
 /// Identifies and orders a producer's transactions. The epoch is compared first: numbers grow
-/// within an epoch, but a slot repaired from an older file reuses some under higher epochs.
+/// within an epoch, but a coordinator repaired from an older file reuses some under higher epochs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TxnNumber {
     /// The epoch of its records.
@@ -106,7 +107,7 @@ impl OffsetBook {
 
     /// Stages offsets for an open transaction, dropping any staged under a lower epoch. A
     /// transaction begins only after the previous one's decision is durable (INV-T2), so such
-    /// offsets belong to a transaction that the coordinator lost when its slot was repaired.
+    /// offsets belong to a transaction that the coordinator lost when its file was repaired.
     pub fn stage(
         &mut self,
         txn: &NewTxn,

@@ -1,4 +1,5 @@
-//! Schemas of the APIs that describe and change the cluster, its topics and its configs.
+//! Wire layouts of the admin and SASL requests, against which frames are validated before decoding.
+//! `since`, `until` and `nullable_from` take API versions.
 
 use super::{
     BOOLEAN, BYTES, ELEMENTS, Field, INT8, INT16, INT32, INT64, Kind, Message, STRING, Struct,
@@ -36,6 +37,7 @@ pub(super) fn message(key: i16) -> Option<&'static Message> {
     })
 }
 
+/// `flexible_from` is the first flexible version (KIP-482), or `i16::MAX` if there is none.
 const fn request(flexible_from: i16, fields: &'static [Field]) -> Message {
     Message {
         flexible_from,

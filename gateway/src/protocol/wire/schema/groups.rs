@@ -1,4 +1,5 @@
-//! Request schemas of the group APIs.
+//! Wire layouts of the group requests, against which frames are validated before decoding. All
+//! numbers are API versions.
 
 use super::{
     BOOLEAN, BYTES, ELEMENTS, ELEMENTS_DATA, INT32, Kind, Message, STRING, Struct, UUID, always,

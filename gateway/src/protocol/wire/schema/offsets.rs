@@ -1,4 +1,5 @@
-//! Request schemas of the APIs for committed offsets.
+//! Wire layouts of the requests for committed offsets, against which frames are validated before
+//! decoding. All numbers are API versions, and `i16::MAX` means never.
 
 use super::{
     BOOLEAN, ELEMENTS_DATA, INT32, INT64, Kind, Message, STRING, Struct, always, since, until,

@@ -1,4 +1,5 @@
-//! Request schemas of the transaction APIs.
+//! Wire layouts of the transaction requests, against which frames are validated before decoding.
+//! `since`, `until` and `nullable_from` take API versions.
 
 use super::{
     BOOLEAN, ELEMENTS, ELEMENTS_DATA, INT16, INT32, INT64, Kind, Message, STRING, Struct, always,
