@@ -1,7 +1,9 @@
-//! Starts and stops a broker's components in order.
+//! Starts and stops a broker's components in order. It opens no sockets, so the simulation can run
+//! it too.
 //!
-//! Startup order: volume, ownership claims, index, shards, producer IDs, partitions. Shutdown runs
-//! in reverse, after requests are drained.
+//! Startup first takes ownership of this broker's state on the volume, the directory tree that
+//! brokers share. It then opens the store's shards (each holds many partition logs), the
+//! coordinators and the partitions. Shutdown runs in reverse, after requests are drained.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -46,7 +48,7 @@ use crate::protocol::features::{TRANSACTION_VERSION, transaction_version};
 #[doc(hidden)]
 pub use self::BootDeps as Outside;
 
-/// How long shutdown waits for each flush of transaction slots or history.
+/// How long shutdown waits for each flush of transaction state or history.
 pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A listener as clients see it.
@@ -152,7 +154,7 @@ pub struct Running {
     pub node: ClusterNode,
     /// The transaction history.
     pub history: Arc<History>,
-    /// Injected faults that hold markers.
+    /// Injected faults that delay transaction markers.
     pub holds: Arc<Holds>,
 }
 
@@ -178,7 +180,7 @@ impl Running {
         Self::join(env, deps, config, None, Some(store)).await
     }
 
-    /// Starts a broker. With `sharing` it joins the brokers that run on the volume, and
+    /// Starts a broker. With `cluster` it joins the brokers that run on the volume, and
     /// [`BootDeps::peers`] is not used. Without a `store`, the configured one is used.
     ///
     /// # Errors
@@ -192,8 +194,8 @@ impl Running {
     ) -> Result<Self, BootError> {
         let (mut index, peers) = (Arc::clone(&deps.index), Arc::clone(&deps.peers));
         let membership = sharing.as_ref().map(|sharing| sharing.membership.clone());
-        // Start the node first: it rejects a duplicate process, whereas the index would wait for
-        // it.
+        // Start the node first: it rejects a second process with this broker ID, whereas opening
+        // the index would wait for the other process.
         let node = start_node(&env, deps, &config, membership).await?;
         if let Some(sharing) = sharing.as_ref().filter(|_| node.is_shared()) {
             index = sharing.index.clone().unwrap_or(index);
@@ -217,6 +219,7 @@ impl Running {
         Ok(Self::start_services(env, node, config, (store, open), (peers, link)).await)
     }
 
+    /// Starts the coordinators and then the broker, on a store whose shards in `open` are open.
     async fn start_services(
         env: Env,
         node: ClusterNode,
@@ -292,6 +295,8 @@ impl Running {
         running
     }
 
+    /// Starts the task that applies reassignments of slots: the hash buckets of transactional IDs
+    /// and group IDs that this broker coordinates.
     fn follow_slots(&self) {
         let (broker, node, history) =
             (self.broker.clone(), self.node.clone(), self.history.clone());
@@ -381,7 +386,7 @@ fn queue_passes(env: &Env, node: &ClusterNode, offsets: &Offsets) -> QueuePasses
     }
 }
 
-/// Loads the fences of all brokers, so that they apply before any request is served.
+/// Loads the producer epochs that any broker has fenced, before any request is served.
 async fn start_fences(env: &Env, node: &ClusterNode, config: &BrokerConfig) -> Fences {
     let files: Arc<dyn FenceFiles> = node.fence_files();
     let fences = Fences::start(env, files, config.producer_id_expiration_ms);

@@ -1,4 +1,5 @@
-//! The process as a member of a cluster: its settings, its peer port, and its hand-over.
+//! What a broker needs to form a cluster with others on a shared directory tree (the volume): its
+//! membership settings, its port for other brokers, and controlled shutdown.
 
 use std::io;
 use std::sync::Arc;
@@ -62,6 +63,7 @@ impl Sharing {
         let mut secret = [0; 32];
         getrandom::fill(&mut secret).map_err(io::Error::other)?;
         let mut membership = Membership::new(config.store.label(), Secret::new(secret));
+        // Names the setting, if any, that forces this broker to run alone.
         membership.exclusive = match (&config.store, config.flush) {
             // Only one process can open the database.
             (StoreKind::Kv { .. }, _) => Some("layout=kv".to_owned()),
@@ -70,6 +72,8 @@ impl Sharing {
             (_, FlushPolicy::Os) => Some("flush.policy=os".to_owned()),
             _ => None,
         };
+        // Members must agree on these defaults: any of them may come to own a partition's only
+        // copy.
         let topics = &config.broker.topic_defaults;
         let policies = [(topics.compact, "compact"), (topics.delete, "delete")];
         let policies = policies.iter().filter_map(|(is, name)| is.then_some(*name));

@@ -1,9 +1,9 @@
 //! The library's entry point: a complete broker with its listeners and admin port.
 //!
-//! Startup binds the sockets first, so that a port conflict fails before anything is claimed. It
-//! then starts the broker on its volume and serves the sockets. Shutdown fails readiness, hands
-//! work over to other brokers, stops accepting connections, drains in-flight requests within a time
-//! limit, and releases ownership.
+//! Startup binds the sockets first, so that a port conflict fails before the broker takes ownership
+//! of any data. It then starts the broker on its data directory (the volume) and serves the
+//! sockets. Shutdown fails readiness, hands work over to other brokers, stops accepting
+//! connections, drains in-flight requests within a time limit, and releases ownership.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -371,6 +371,7 @@ fn advertised_address(listener: &NamedListener) -> (String, String) {
     (listener.name.clone(), host_and_port(host, *port))
 }
 
+/// Opens the volume. Also returns its mount, if known, which decides whether it is safe to share.
 fn boot_deps(
     env: &Env,
     config: &Config,
@@ -402,6 +403,7 @@ fn boot_deps(
     Ok((BootDeps::real(env, volume, &config.index_dir), mount))
 }
 
+/// Starts the broker, waiting for free space if the disk is full.
 async fn boot(
     starting: &Starting<'_>,
     (config, cluster): (&Config, &ClusterConfig),

@@ -1,4 +1,5 @@
-//! Security at startup: the files on the volume, the first users, and reloading files.
+//! Sets up security at startup: loads the cluster's ACLs and SCRAM credentials, creates the first
+//! users, and starts the task that reloads certificates and admin tokens.
 
 use std::sync::Arc;
 use std::time::Duration;

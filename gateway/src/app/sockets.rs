@@ -1,4 +1,4 @@
-//! Binding the sockets that the configuration names.
+//! Binds the configured listeners and resolves the addresses that they advertise.
 
 use std::io;
 
@@ -41,7 +41,8 @@ pub(super) fn bind(
     Ok((sockets, named))
 }
 
-/// Binds the first address of an endpoint that can be bound.
+/// Binds the first address of an endpoint that can be bound. `key` is the config key to name in
+/// errors. `shares_port` means that another listener has the same port number.
 pub(super) fn bind_endpoint(
     key: &'static str,
     endpoint: &Endpoint,

@@ -1,8 +1,8 @@
 //! Startup on a full disk: the broker logs an error, waits for free space, and resumes.
 //!
-//! A broker must claim data before reading it, and a claim is a write, so it can serve nothing
-//! until then. Meanwhile `/readyz` names the file that could not be written, and Kafka clients are
-//! disconnected so that they retry.
+//! A broker must record its ownership of data on disk before reading it, so it can serve nothing
+//! until a write succeeds. Meanwhile `/readyz` names the file that could not be written, and Kafka
+//! clients are disconnected so that they retry.
 
 use std::net::TcpListener;
 
@@ -52,7 +52,7 @@ impl Starting<'_> {
     async fn wait_for_space(&self, path: &str) {
         let mut changes = self.space.changes();
         if !self.space.is_full() {
-            // The error did not come through the watched volume, so report it to the watch.
+            // The free space monitor did not see the failed write, so report it.
             self.space.mark_full(path);
         }
         let admin = self.admin.local_addr();

@@ -1,5 +1,6 @@
-//! Makes the configured store, and rejects one that does not belong to the volume: topics would
-//! seem to have lost their records, or offsets and producer ids would be used twice.
+//! Creates the configured log store, and rejects one that does not belong to this data directory
+//! (the volume): topics would seem to have lost their records, or offsets and producer IDs would be
+//! used twice.
 
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ use tokio::sync::oneshot;
 
 use super::boot::{BootConfig, BootError, StoreKind};
 
-/// An empty file `__store/remote-LABEL` records that the volume is used with a remote store.
+/// The empty marker file `__store/remote-LABEL` records that the volume is used with a remote store
+/// (PostgreSQL or S3).
 const MARK: &str = "remote-";
 
 /// The configured store, attached to its cluster.
@@ -43,7 +45,8 @@ pub(super) async fn open(
     if let StoreKind::Remote(server) = kind
         && !is_marked
     {
-        // A new volume has fewer shards than a used store, so it would not open them all.
+        // Check the logs of every shard: a new volume has fewer shards than a used store, so it
+        // would not open them all.
         let whole = server.store(env.clone(), true).map_err(boot_error)?;
         let shards = whole.inspect(&node.view().cluster_id).await;
         let logs = shards.map_err(boot_error)?.into_iter().flat_map(|it| it.1);
@@ -62,6 +65,7 @@ pub(super) async fn check_open_shards(
     check_topics(node, logs.map(|log| (log.id, log.name)).collect()).await
 }
 
+/// Fails if any of `logs`, each given with its topic name, is unknown to the volume's metadata.
 async fn check_topics(node: &ClusterNode, logs: Vec<(LogId, String)>) -> Result<(), BootError> {
     let unknown = || {
         let topics = &node.view().topics;
@@ -174,7 +178,8 @@ async fn on_volume<T: Send + 'static>(
     (outcome.await.map_err(stopped)?).map_err(|error| BootError::Node(error.into()))
 }
 
-/// Fails if the volume has been used with another kind of store. Returns whether it is marked.
+/// Fails if the volume has been used with another kind of store. Returns whether it has a marker
+/// file.
 async fn check(env: &Env, volume: Arc<dyn Volume>, kind: &StoreKind) -> Result<bool, BootError> {
     let entries = on_volume(env, async move {
         match volume.list(&directory()).await {
@@ -185,6 +190,7 @@ async fn check(env: &Env, volume: Arc<dyn Volume>, kind: &StoreKind) -> Result<b
     let entries = entries.await?;
     let marked = entries.iter().find_map(|it| it.name.strip_prefix(MARK));
     let has_shards = entries.iter().any(|it| it.name.starts_with("shard-"));
+    // Shard directories without a marker file come from the embedded store.
     let used = marked.or((has_shards && matches!(kind, StoreKind::Remote(_))).then_some("sled"));
     if let Some(used) = used.filter(|used| *used != kind.label()) {
         return Err(BootError::Node(StartError::Store(format!(

@@ -1,4 +1,6 @@
-//! Changes topic configs, dynamic broker configs, partition counts and feature levels.
+//! Changes topic configs, dynamic broker configs, partition counts and feature levels for admin
+//! requests. Each change is stored in the cluster metadata (the catalogue) before this broker
+//! applies it.
 
 use std::sync::Arc;
 
@@ -63,7 +65,8 @@ fn applied(config: &BrokerConfig, id: i32, configs: &BrokerConfigs) -> Applied {
     topic_config::applied_to_broker(&config.topic_defaults, &own(id, configs))
 }
 
-/// The cluster-wide dynamic configs, overridden by those of broker `id`.
+/// The cluster-wide dynamic configs (stored under the empty name), overridden by those of broker
+/// `id`.
 fn own(id: i32, configs: &BrokerConfigs) -> Configs {
     let mut both = configs.get("").cloned().unwrap_or_default();
     both.extend(configs.get(&id.to_string()).cloned().unwrap_or_default());
@@ -225,8 +228,8 @@ impl Broker {
         self.topic_defaults().configs.clone()
     }
 
-    /// Applies the catalogue's dynamic broker configs. The caller holds
-    /// [`Hosted::changing`](super::hosted::Hosted).
+    /// Applies the catalogue's dynamic broker configs. The caller holds the registry's
+    /// `change_lock`.
     pub(super) async fn follow_broker_configs(&self) {
         let configs = self.catalogue.broker_configs();
         if configs == self.broker_configs() {

@@ -21,7 +21,8 @@ pub struct CatalogueTopic {
     pub id: Uuid,
     /// Name.
     pub name: String,
-    /// Each partition's shard and leader epoch.
+    /// Each partition's shard and leader epoch. A shard is a set of partition logs that are stored
+    /// together and led by one broker.
     pub partitions: Vec<(ShardId, LeaderEpoch)>,
     /// Topic configs, by Kafka's names.
     pub configs: BTreeMap<String, String>,
@@ -75,13 +76,14 @@ pub trait Catalogue: Send + Sync + Debug + 'static {
     fn is_deleted(&self, id: Uuid) -> bool;
     /// Whether a topic of this name exists but its files are corrupt.
     fn is_damaged(&self, name: &str) -> bool;
-    /// The shards of the store that this broker owns, in order, with the epochs to open them with.
+    /// The shards that this broker owns, in order. Opening one with its epoch fences earlier
+    /// owners.
     fn shards(&self) -> Vec<(ShardId, OwnerEpoch)>;
-    /// The controller epoch, and the version of the assignment.
+    /// The controller epoch, and the version of its assignment of work to brokers.
     fn assignment_version(&self) -> (u64, u64) {
         (0, 0)
     }
-    /// The underlying cluster node, if the catalogue is on a volume.
+    /// The underlying cluster node, if the catalogue is backed by the controller's files.
     fn node(&self) -> Option<&ClusterNode> {
         None
     }

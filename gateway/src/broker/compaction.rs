@@ -1,4 +1,6 @@
-//! The log cleaner: a periodic task that compacts the partitions of compacted topics.
+//! The log cleaner: a periodic task that compacts the partitions of compacted topics. The
+//! partitions of one shard share log files. Only closed files can be rewritten, so the cleaner may
+//! first seal (roll) a shard's active file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,8 +12,7 @@ use super::Broker;
 pub use crate::config::CleanerConfig;
 use crate::partition::{Compacted, CompactionPass, Partition, TrimError, compact_together};
 
-/// Minimum passes between rolls ("seals") of the active file for compaction. Each file costs a
-/// handle and memory.
+/// Minimum cleaner passes between seals, because each new file costs a handle and memory.
 const SEAL_EVERY: u32 = 4;
 
 impl Broker {
@@ -56,7 +57,7 @@ impl Broker {
         drop(self.env.runtime.spawn_io("compaction", task));
     }
 
-    /// Runs one pass over all compacted partitions. Returns whether it rolled a file.
+    /// Runs one pass over all compacted partitions. Returns whether it sealed a file.
     async fn compact(self: &Arc<Self>, may_seal: bool) -> bool {
         let began = self.env.clock.monotonic();
         let (mut sealed, mut uncleanable) = (false, 0);
@@ -82,7 +83,8 @@ impl Broker {
         let mut partitions = compacted.flat_map(|topic| &topic.partitions);
         let unsupported = partitions.find(|partition| {
             let log = partition.id();
-            // For an open log, `settled` is `None` only if the store cannot compact.
+            // `settled` returns the end offset of the closed files. For an open log (one with
+            // bounds), it is `None` only if the store cannot compact.
             let unsettled = || self.store.settled(log).is_none();
             // Check again: the shard may have opened between the first two calls.
             unsettled() && self.store.bounds(log).is_some() && unsettled()

@@ -1,4 +1,5 @@
-//! The configs of single groups. They are stored and distributed with the configs of brokers.
+//! Per-group configs (Kafka's `GROUP` config resource). They are stored in the cluster metadata
+//! among the dynamic broker configs, under prefixed names, and so reach every broker the same way.
 
 use coordinator::service::cluster::Configs;
 use coordinator::service::groups::GROUP_CONFIGS_PREFIX;
@@ -6,7 +7,8 @@ use coordinator::service::groups::GROUP_CONFIGS_PREFIX;
 use super::{Broker, TopicError};
 use crate::config::groups::check_group;
 
-/// The most that the configs of all groups take in `cluster.json`, which is half of its limit.
+/// Maximum total size of all group configs: half the size limit of `cluster.json`, which holds
+/// them.
 const BYTES_MAX: usize = 512 << 10;
 
 impl Broker {
@@ -24,8 +26,8 @@ impl Broker {
         (all.get(&format!("{GROUP_CONFIGS_PREFIX}{group}")).cloned()).unwrap_or_default()
     }
 
-    /// Changes the configs of a group, which need not exist; with `validate_only` only checks. They
-    /// are durable and in effect when it returns.
+    /// Applies `change` to the configs of a group, which need not exist. Unless `validate_only` is
+    /// set, the result is durable and in effect on return.
     pub(crate) async fn alter_group_configs(
         &self,
         group: &str,

@@ -1,4 +1,5 @@
-//! The topics that this broker serves: loading at startup, lookup, creation and deletion.
+//! The in-memory registry of topics that handlers look up, kept in sync with the durable cluster
+//! metadata (the catalogue): loading at startup, creation, updates and deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,7 +46,8 @@ pub struct HostedTopic {
     pub rules: TopicRules,
     /// The codec of its stored batches; `None` keeps the producer's.
     pub(crate) compression: Option<Compression>,
-    /// Whether it takes imports instead of writes. Its log start then follows the source's.
+    /// Whether it mirrors a topic of another cluster. It then accepts only imported batches, and
+    /// its log start offset follows the source's.
     pub(crate) is_mirror: bool,
     /// Errors of the stored configs that are invalid and not in effect.
     pub(super) config_errors: Vec<String>,
@@ -53,7 +55,7 @@ pub struct HostedTopic {
     defaults_valid: bool,
     /// All partitions, including those that are offline or led by another broker.
     pub partitions: Vec<Arc<Partition>>,
-    /// The shard of each partition.
+    /// The shard of each partition: the set of logs that it is stored and reassigned with.
     pub(super) shards: Vec<ShardId>,
 }
 
@@ -111,9 +113,9 @@ struct Topics {
 #[derive(Debug, Default)]
 pub(super) struct Hosted {
     topics: RwLock<Topics>,
-    /// The shards that this broker has opened, or has tried to, with their epochs.
+    /// The shards that this broker has opened, or has tried to, with the epochs of its ownership.
     pub(super) held: RwLock<BTreeMap<ShardId, OwnerEpoch>>,
-    /// The version of the last fully applied assignment.
+    /// The controller epoch and version of the last fully applied assignment.
     pub(super) applied_version: parking_lot::Mutex<(u64, u64)>,
     pub(super) lanes: parking_lot::Mutex<BTreeMap<ShardId, Lane>>,
     /// Topic configs that were logged as having no effect.
@@ -293,13 +295,15 @@ impl Broker {
         drop(self.env.runtime.spawn("topics", task));
     }
 
+    /// Brings features, configs, topics and shard ownership in line with the catalogue.
     pub(super) async fn follow_catalogue(self: &Arc<Self>) {
         self.follow_features();
         let _one_at_a_time = self.hosted.changing.lock().await;
         let version = self.catalogue.assignment_version();
         self.release_shards().await;
         self.follow_broker_configs().await;
-        // The assignment does not move the partitions of a corrupt topic with their shards.
+        // In a cluster, close corrupt topics too: the assignment does not move their partitions
+        // with their shards.
         let is_shared = self.cluster_link().is_some();
         for topic in self.topics() {
             let is_corrupt = is_shared && self.catalogue.is_damaged(&topic.name);
@@ -318,6 +322,7 @@ impl Broker {
         *self.hosted.applied_version.lock() = version;
     }
 
+    /// Opens all partitions at startup in one call, so that their recovery shares reads and writes.
     pub(super) async fn host_catalogue(self: &Arc<Self>) {
         let topics = self.catalogue.topics();
         self.delete_leftovers(&topics).await;

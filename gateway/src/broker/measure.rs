@@ -1,4 +1,4 @@
-//! Disk usage of the volume and of partitions.
+//! Measures the data directory's disk space and the sizes of partitions.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use super::Broker;
 use crate::partition::Partition;
 
 impl Broker {
-    /// The volume's disk space; `None` if it cannot be measured.
+    /// The data directory's disk space; `None` if it cannot be measured. The call blocks, so it
+    /// runs in an I/O task.
     pub(crate) async fn space(&self) -> Option<Space> {
         let (sender, measured) = oneshot::channel();
         let volume = Arc::clone(&self.volume);
@@ -22,8 +23,8 @@ impl Broker {
         measured.await.ok().flatten()
     }
 
-    /// A partition's size as known without I/O; `None` if it is not open here. It omits the bytes
-    /// that [`Partition::cut_bytes`] measures.
+    /// A partition's size as known without I/O; `None` if it is not open on this broker. It may
+    /// omit the oldest bytes after a deletion; [`Partition::uncounted_bytes`] measures those.
     pub(crate) fn size_of(&self, partition: &Partition) -> Option<Size> {
         self.store.size(partition.id())
     }

@@ -91,15 +91,15 @@ pub struct BrokerParts {
     pub config: BrokerConfig,
     /// Advertised addresses, by index of the listener.
     pub listeners: Vec<Advertised>,
-    /// Topics on the volume.
+    /// Cluster metadata: topics, dynamic configs and features.
     pub catalogue: Arc<dyn Catalogue>,
-    /// The log store, with its shards already open.
+    /// The log store. Its shards, which each hold many partition logs, are already open.
     pub store: Arc<dyn LogStore>,
     /// The producer ID allocator.
     pub producer_ids: Arc<ProducerIds>,
     /// Groups that this broker coordinates.
     pub groups: Groups,
-    /// Committed and staged offsets of those groups.
+    /// Offsets of those groups: committed, or pending in open transactions.
     pub offsets: Offsets,
     /// This broker's transaction coordinator.
     pub txns: Txns,
@@ -109,7 +109,7 @@ pub struct BrokerParts {
     pub fences: Fences,
     /// Snapshot files.
     pub snapshots: Arc<dyn SnapshotFiles>,
-    /// The shared volume. Its calls block, so await them only in I/O tasks.
+    /// The directory tree that brokers share. Its calls block, so await them only in I/O tasks.
     pub volume: Arc<dyn Volume>,
     /// Frees reserved disk space so that deletions can proceed on a full volume.
     pub space: Option<SpaceWatch>,
@@ -118,7 +118,7 @@ pub struct BrokerParts {
 /// Responds to the admin API's queries from other brokers.
 type AdminQueries = dyn Fn(String) -> BoxFuture<'static, String> + Send + Sync;
 
-/// The budget of [`Broker::wide_polls`].
+/// The size of [`Broker::wide_fetch_budget`].
 const WIDE_POLLS_KIB: usize = 64 << 10;
 
 /// A running broker.
@@ -128,6 +128,7 @@ pub struct Broker {
     id: BrokerId,
     cluster_id: StrBytes,
     config: BrokerConfig,
+    /// The advertised host and port of each listener.
     listeners: Vec<(StrBytes, i32)>,
     catalogue: Arc<dyn Catalogue>,
     store: Arc<dyn LogStore>,
@@ -154,7 +155,7 @@ pub struct Broker {
     repair: Arc<Notify>,
     /// Limits concurrent decompression.
     decompression_permits: Arc<Semaphore>,
-    /// `None` if this broker cannot share its volume.
+    /// The client for requests to other brokers; `None` if this broker cannot join a cluster.
     link: Option<Link>,
     wakes: Wakes,
     admin: OnceLock<Weak<AdminQueries>>,
@@ -169,8 +170,8 @@ impl Broker {
         Self::start_linked(parts, open, None).await
     }
 
-    /// Like [`Broker::start`], for a cluster member, whose assignment may have changed since the
-    /// shards in `open` were opened.
+    /// Like [`Broker::start`], for a cluster member. The assignment may have changed since
+    /// `open_shards` were opened, so each comes with the ownership epoch it was opened under.
     pub(crate) async fn start_linked(
         parts: BrokerParts,
         open: BTreeMap<ShardId, OwnerEpoch>,
@@ -375,12 +376,12 @@ impl Broker {
         &self.wide_polls
     }
 
-    /// Counters of produced batches, by classification.
+    /// Counters of produced batches, by the result of the epoch and sequence checks.
     pub fn produce_classified(&self) -> &Arc<ProduceClassified> {
         &self.classified
     }
 
-    /// Counters of store rejections, by cause.
+    /// Counters of failed store operations, by cause.
     pub fn store_refusals(&self) -> &Arc<StoreFailures> {
         &self.rejections
     }
@@ -400,7 +401,7 @@ impl Broker {
         &self.groups
     }
 
-    /// Committed and staged offsets of those groups.
+    /// Offsets of those groups: committed, or pending in open transactions.
     pub fn offsets(&self) -> &Offsets {
         &self.offsets
     }

@@ -1,4 +1,6 @@
-//! Implements [`Catalogue`] and [`SnapshotFiles`] on top of [`ClusterNode`].
+//! Adapts [`ClusterNode`], which manages the files that brokers share, to the broker's traits for
+//! cluster metadata ([`Catalogue`]) and producer snapshots ([`SnapshotFiles`]). The traits let
+//! tests run without those files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ use uuid::Uuid;
 use super::{Catalogue, CatalogueTopic, TopicError};
 use crate::partition::{PartitionSnapshot, SnapshotFiles};
 
-/// Topics on the volume, through the node.
+/// Cluster metadata, read and changed through the node.
 #[derive(Debug, Clone)]
 pub struct NodeCatalogue(pub ClusterNode);
 
@@ -204,7 +206,7 @@ impl Catalogue for NodeCatalogue {
     }
 }
 
-/// Snapshot files on the volume, through the node.
+/// Producer snapshot files, read and written through the node.
 #[derive(Debug, Clone)]
 pub struct NodeSnapshots(pub ClusterNode);
 

@@ -1,4 +1,7 @@
-//! Opens and recovers partitions concurrently.
+//! Opens many partitions at once, at startup, topic creation or takeover.
+//!
+//! The partitions of one shard share log files, so recovery runs in three steps: acquire each log
+//! and load its producer snapshot, replay all logs in one scan, then finish each partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,8 +40,9 @@ impl Broker {
             .collect()
     }
 
-    /// Opens the partitions whose shards this broker holds. They open concurrently so that their
-    /// fences share group commits, and in order so that startup is deterministic.
+    /// Opens the partitions whose shards this broker owns. They open concurrently so that the
+    /// writes of their leader epochs share group commits, and in order so that startup is
+    /// deterministic.
     pub(super) async fn open(&self, partitions: &[(Arc<Partition>, ShardId)]) {
         let shards = self.hosted.shards();
         let (own, others): (Vec<_>, Vec<_>) = partitions
@@ -142,6 +146,7 @@ impl Broker {
         partition.begin_opening().await
     }
 
+    /// The shard's queue that applies the results of writes in order, started on first use.
     fn lane(&self, shard: ShardId) -> Lane {
         let mut lanes = self.hosted.lanes.lock();
         let new = || Lane::start(&self.env, &format!("lane-{}", shard.0)).0;

@@ -1,7 +1,9 @@
-//! Acquires and releases shards and slots to match the assignment, and checks ownership for reads.
+//! Makes this broker own what the controller assigned to it, and confirms ownership for reads.
 //!
-//! Every move is a takeover without a handshake, so failures use the everyday path. Any change of
-//! an area's epoch discards all memory of the area.
+//! The unit of ownership, an [`Area`], is a shard (a set of partition logs) or a slot (a hash
+//! bucket of transactional IDs or group IDs). A new owner fences the old one with a higher owner
+//! epoch, without a handshake, so failover and planned moves run the same code. Any change of the
+//! epoch discards the area's in-memory state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,8 +21,8 @@ use super::txns::history::History;
 use super::{Broker, HostedTopic, report_opened};
 use crate::partition::{AppendError, ReadError};
 
-/// After a reassignment, the transaction passes are woken repeatedly while the new owners load
-/// their areas. The delay doubles from `WAKE_FIRST` to `WAKE_LAST`.
+/// After a reassignment, the periodic transaction tasks are woken repeatedly while the new owners
+/// load their state. The delay doubles from the minimum, and the wake-ups end at the maximum.
 const WAKE_FIRST: Duration = Duration::from_millis(10);
 const WAKE_LAST: Duration = Duration::from_secs(2);
 
@@ -29,7 +31,7 @@ pub(crate) type OwnershipChecks = BTreeMap<ShardId, Result<(), ReadError>>;
 
 impl Broker {
     /// Applies changes in the assignment of transaction slots and group slots. Shards take longer
-    /// to open, so `follow_catalogue` handles them.
+    /// to open, so `sync_with_catalogue` handles them.
     pub(crate) async fn follow_slots(&self, node: &ClusterNode, history: &History) {
         let mut view = node.watch_view();
         let (mut owners, mut pause) = (None, WAKE_LAST);
@@ -40,6 +42,7 @@ impl Broker {
             self.txns().assign(slots);
             self.offsets.assign(node.group_slots());
             if let Some(link) = self.link.as_ref().filter(|_| node.is_controller()) {
+                // Notify the other brokers, so that they need not wait for their next poll.
                 link.hint_all(Hint::Assignment);
             }
             let now = [
@@ -73,7 +76,7 @@ impl Broker {
     }
 
     /// Releases shards that were reassigned, or whose owner epoch changed since they were opened.
-    /// The caller holds [`Hosted::changing`](super::hosted::Hosted).
+    /// The caller holds the registry's `change_lock`.
     pub(super) async fn release_shards(&self) {
         let assigned = BTreeMap::from_iter(self.catalogue.shards());
         let held = self.hosted.shards().into_iter();
@@ -92,7 +95,7 @@ impl Broker {
                 }
             });
             self.hosted.insert(topic.with_partitions(next.collect()));
-            // After the swap, so that a waiting fetch finds the successor.
+            // Close after the swap, so that a fetch that this wakes finds the placeholder.
             for (partition, _) in shards.filter(|(_, shard)| lost.contains(shard)) {
                 partition.close(AppendError::NotLeader);
             }
@@ -106,7 +109,7 @@ impl Broker {
     }
 
     /// Takes over the newly assigned shards. Each serves as soon as it is open. The caller holds
-    /// [`Hosted::changing`](super::hosted::Hosted).
+    /// the registry's `change_lock`.
     pub(super) async fn acquire_shards(&self) {
         let (mut gained, held) = (self.catalogue.shards(), self.hosted.shards());
         gained.retain(|(shard, _)| !held.contains_key(shard));
@@ -147,7 +150,7 @@ impl Broker {
         self.delete_leftovers(&topics).await;
     }
 
-    /// Repair retries a shard that fails to open.
+    /// Opens a shard. If that fails, the repair task retries.
     async fn open_shard(&self, shard: ShardId, epoch: OwnerEpoch) {
         match self.store.open_shard(shard, epoch).await {
             Ok(opened) => report_opened(&opened),
@@ -163,19 +166,20 @@ impl Broker {
         }
     }
 
-    /// Whether this broker holds no shard and no slot.
+    /// Whether this broker owns no shard and no slot.
     pub(crate) fn holds_nothing(&self, node: &ClusterNode) -> bool {
         self.hosted.shards().is_empty()
             && node.txn_slots().is_empty()
             && node.group_slots().is_empty()
     }
 
-    /// False while this broker is out of touch with its cluster.
+    /// Whether this broker's view of the assignment can be trusted. False after it has lost contact
+    /// with the cluster for the session timeout.
     pub(crate) fn is_current(&self) -> bool {
         self.node().is_none_or(ClusterNode::is_current)
     }
 
-    /// Reads the latest assignment from the volume and applies it. Returns whether the read
+    /// Reads the latest assignment from shared storage and applies it. Returns whether the read
     /// succeeded.
     pub(crate) async fn catch_up(self: &Arc<Self>) -> bool {
         let Some(node) = self.node().filter(|node| node.is_shared()) else {
@@ -189,9 +193,9 @@ impl Broker {
         is_current
     }
 
-    /// Checks on the volume that this broker still leads a partition, once per shard and request.
-    /// A replaced broker would return offsets that are too old, and make consumers reset (INV-V2).
-    /// The partition must be looked up again afterwards, or be found still open.
+    /// Checks in shared storage that this broker still leads a partition, once per shard and
+    /// request. A replaced broker would return offsets that are too old, and make consumers reset
+    /// (INV-V2). The partition must be looked up again afterwards, or be found still open.
     pub(crate) async fn confirm_leader(
         &self,
         topic: &HostedTopic,

@@ -15,7 +15,8 @@ use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::ProducerId;
 use store_adapter::runtime::BoxFuture;
 
-/// Transaction coordinators on other brokers. A request that gets no response fails with
+/// Transaction coordinators on other brokers. `id` is the transactional ID, and `session` its
+/// producer ID and epoch. A request that gets no response fails with
 /// [`TxnError::CoordinatorNotAvailable`] within a bounded time.
 pub trait Peers: Send + Sync + Debug + 'static {
     /// As [`Txns::verify_partitions`].
@@ -40,7 +41,8 @@ pub trait Peers: Send + Sync + Debug + 'static {
         session: Session,
         group: &str,
     ) -> BoxFuture<'static, Result<Option<u64>, TxnError>>;
-    /// The pending markers of `producers`: [`Txns::undecided`], merged from all other brokers.
+    /// Despite its name, returns the *decided* transactions of `producers` whose markers may be
+    /// unwritten, merged from all other brokers.
     fn undecided(
         &self,
         producers: &BTreeSet<ProducerId>,
@@ -193,12 +195,13 @@ impl Coordinators {
     /// unwritten. Local state is not enough, because a decision may reach other brokers late.
     ///
     /// # Errors
-    /// As [`Txns::undecided`]. [`TxnError::CoordinatorNotAvailable`] if no broker responds for some
-    /// slot, since that slot's decisions are unknown.
+    /// If a coordinator fails. [`TxnError::CoordinatorNotAvailable`] if no broker responds for some
+    /// slot (hash bucket of transactional IDs), since that slot's decisions are unknown.
     pub async fn undecided(
         &self,
         producers: &BTreeSet<ProducerId>,
     ) -> Result<PendingMarkerReport, TxnError> {
+        // A deliberate bug that only the simulation enables, to prove that its checks catch it.
         let remote = if planted(Fault::OthersNotAsked) {
             PendingMarkerReport {
                 slots: (0..self.local.slot_count()).collect(),

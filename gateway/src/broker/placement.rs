@@ -1,8 +1,8 @@
 //! The brokers, leaders and replicas that are reported to clients.
 //!
-//! A partition has one copy, on the shared volume. Its reported replicas are the leader and up to
-//! two other live brokers, padded with unused ids for clients that insist on more
-//! (`virtual.replicas`).
+//! A partition has one copy, in storage that all brokers share. Its reported replicas are the
+//! leader and up to two other live brokers. For clients that require more, the list is padded with
+//! *virtual* brokers: IDs that no broker uses (`virtual.replicas`).
 
 use std::sync::Arc;
 
@@ -121,7 +121,8 @@ impl Routing<'_> {
         wanted.max(self.live.len().min(LIVE_REPLICAS_MAX))
     }
 
-    /// The replicas of a partition that `leader` leads. Metadata does not list the virtual ones.
+    /// The replicas of a partition: `leader`, the next live brokers by ID, and then virtual ones,
+    /// which Metadata does not list as brokers.
     pub(crate) fn replicas(&self, leader: BrokerId) -> Vec<BrokerId> {
         let (lower, higher) = self
             .live

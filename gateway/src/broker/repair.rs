@@ -1,6 +1,7 @@
-//! Reopens shards and partitions that a storage error took offline.
+//! Reports storage health, and reopens the partitions and shards (sets of partition logs that share
+//! files) that a storage error took offline.
 //!
-//! A full disk, a failed read or an unreachable volume is transient and should not require a
+//! A full disk, a failed read or an unreachable file server is transient and should not require a
 //! restart. Corrupt data, and shards that another broker took over, are not reopened.
 
 use std::collections::BTreeMap;
@@ -198,7 +199,8 @@ impl Broker {
                 }
                 Err(error) => {
                     let now = self.env.clock.monotonic();
-                    // A store may know why a shard that is still assigned here is fenced.
+                    // If a shard that is still assigned to this broker is fenced, the store may
+                    // have a more specific error to log.
                     let known = self.store.check_shard(shard).err();
                     let known = known.filter(|_| error == StoreError::Fenced);
                     let cause = known.as_ref().unwrap_or(&error);

@@ -27,7 +27,8 @@ impl Broker {
                 let Some(broker) = broker.upgrade() else {
                     return;
                 };
-                // A change that another broker acknowledged may keep these records.
+                // Reload the assignment first: another broker may have acknowledged a config change
+                // that retains more records.
                 if !broker.catch_up().await {
                     continue;
                 }

@@ -1,4 +1,5 @@
-//! Writes snapshots at shutdown within a time limit, because supervisors kill a slow process.
+//! Writes producer snapshots at shutdown within a time limit, because supervisors kill a slow
+//! process.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -7,8 +8,8 @@ use std::time::Duration;
 /// more of the log.
 const SNAPSHOT_TIME_LIMIT: Duration = Duration::from_secs(5);
 
-/// Writes the entries with the most unsaved bytes first. Returns how many were skipped at the
-/// deadline.
+/// Calls `write` for each `(bytes since its last snapshot, partition)`, largest first, which saves
+/// the most replay. Returns how many were skipped at the deadline.
 pub(super) async fn write_largest_first<T>(
     mut changed: Vec<(u64, T)>,
     write: impl AsyncFn(T),

@@ -1,4 +1,4 @@
-//! Compaction metrics.
+//! Prometheus metrics of the log cleaner, and the per-partition result that feeds them.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use store_adapter::store::Rewritten;
 pub struct Compacted {
     /// The offset that compaction reached, and the sizes before and after.
     pub rewritten: Rewritten,
-    /// Whether compaction had the active journal file sealed.
+    /// Whether compaction rolled the store's active file, to make its records cleanable.
     pub sealed: bool,
 }
 

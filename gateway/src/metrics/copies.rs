@@ -1,4 +1,5 @@
-//! Metrics that copy the counters of other crates when they are scraped.
+//! Exports counters that the store, the coordinator and the transaction history keep as plain
+//! atomics, so that they need not depend on Prometheus. Each scrape copies the current values.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

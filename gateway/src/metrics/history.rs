@@ -1,4 +1,5 @@
-//! Counters of the transaction history writer.
+//! Counts the entries lost from the transaction history, a best-effort log for operators, so that
+//! they can tell when it is incomplete.
 
 use std::sync::atomic::AtomicU64;
 
@@ -7,6 +8,6 @@ use std::sync::atomic::AtomicU64;
 pub struct HistoryCounters {
     /// The queue was full.
     pub dropped: AtomicU64,
-    /// The write to the volume failed.
+    /// The file write failed.
     pub failed: AtomicU64,
 }

@@ -1,4 +1,4 @@
-//! Rate-limits the log lines that clients can cause.
+//! Rate-limits the log lines that clients can cause, so that a client cannot flood the log.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -23,7 +23,8 @@ impl LogLimit {
         self.allows_up_to(now, LINES, (what, "connections_aborted"))
     }
 
-    /// Like `allows`, for `max` lines per window. The notice names `what` and the metric `counter`.
+    /// Like `allows`, for `max` lines per window. The notice starts with `summary` and refers to
+    /// the metric `counter`.
     pub(crate) fn allows_up_to(
         &self,
         now: Duration,

@@ -86,7 +86,7 @@ pub struct ConditionGauges {
     pub partitions: Gauge,
     /// Partitions whose storage is unavailable or corrupt.
     pub partitions_offline: Gauge,
-    /// Shards that are not open.
+    /// Store shards (sets of partition logs that share files) that are not open.
     pub shards_offline: Gauge,
     /// Files found to be corrupt.
     pub damaged_files: Gauge,
@@ -206,7 +206,7 @@ pub struct Sources {
     pub offsets: Arc<OffsetCounters>,
     /// Transitions lost from the transaction history.
     pub history: Arc<HistoryCounters>,
-    /// The volume's fsyncs.
+    /// The fsyncs in the data directory.
     pub syncs: Arc<SyncCounters>,
 }
 
@@ -345,6 +345,7 @@ impl Metrics {
     }
 }
 
+/// Returns the metrics indexed by API key, and the set for unsupported keys.
 fn register_apis(registry: &mut Registry) -> (Vec<Option<Arc<ApiMetrics>>>, Arc<ApiMetrics>) {
     let requests = Family::<[Label; 1], Counter>::default();
     let inflight = Family::<[Label; 1], Gauge>::default();

@@ -15,6 +15,8 @@ use super::Label;
 pub(crate) struct TxnMetrics {
     transitions: Family<[Label; 3], Counter>,
     durations: Family<[Label; 1], Histogram>,
+    /// Write latency of the coordinator's state files, one per slot (hash bucket of transactional
+    /// IDs).
     slot_writes: Family<[Label; 1], Histogram>,
 }
 

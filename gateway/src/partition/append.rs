@@ -50,7 +50,7 @@ impl Ticket {
 
 impl Partition {
     /// Checks a validated batch against the producer state and queues it. Batches enter the log in
-    /// call order. `admitted`, the request's share of the memory budget, is held until the write
+    /// call order. `permit`, the request's share of the memory budget, is held until the write
     /// completes. The batch may not open a transaction.
     pub fn append(self: &Arc<Self>, batch: &Batch, admitted: Admitted) -> Ticket {
         self.append_opening(batch, TxnStart::None, admitted)
@@ -68,7 +68,7 @@ impl Partition {
         ticket.unwrap_or(Ticket::Ready(Err(AppendError::OutOfOrderSequence)))
     }
 
-    /// Like [`Partition::append_opening`], but returns [`SequenceReused`] for a reused sequence.
+    /// Like [`Partition::append_in_txn`], but returns [`SequenceReused`] for a reused sequence.
     pub(crate) fn produce(
         self: &Arc<Self>,
         batch: &Batch,
@@ -140,7 +140,7 @@ impl Partition {
     }
 
     /// Rejects a batch with an error that ends the producer's session. A replaced leader has stale
-    /// producer state, so leadership is confirmed first. `admitted` is held until then.
+    /// producer state, so leadership is confirmed first. `permit` is held until then.
     pub(super) fn reject(self: &Arc<Self>, reason: AppendError, admitted: Admitted) -> Ticket {
         self.if_leader(Ticket::Ready(Err(reason)), admitted)
     }
@@ -180,6 +180,7 @@ impl Partition {
         self.queue_at(meta.append_ms, state, stamped, meta, admitted)
     }
 
+    /// Submits a batch that has its offsets to the store, with `append_ms` as its append time.
     pub(super) fn queue_at(
         self: &Arc<Self>,
         append_ms: i64,
@@ -226,8 +227,8 @@ impl Partition {
         self.send_to_lane(state, work)
     }
 
-    /// Sends `work` to the shard's task. The caller holds the partition lock, which fixes the
-    /// order.
+    /// Sends `work` to the completion queue (`lane`), whose task applies the results of writes. The
+    /// caller holds the partition lock, which fixes the order.
     fn send_to_lane(self: &Arc<Self>, state: &State, work: Work) -> Ticket {
         let (sender, receive) = oneshot::channel();
         let entry = Entry {
@@ -298,8 +299,9 @@ impl State {
         }
     }
 
-    /// A promoted mirror takes no write until its imported transactions are aborted: a producer
-    /// with the same id would join one of them.
+    /// Checks that producers may append. A former mirror of another cluster's topic accepts no
+    /// write until its imported transactions are aborted: a producer with the same ID would join
+    /// one of them. `Settling` is the retriable error for a partition that is not ready yet.
     pub(super) fn check_appendable(&self) -> Result<(), AppendError> {
         self.check_open()?;
         match self.producers.imported_txns().next() {

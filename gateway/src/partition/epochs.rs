@@ -68,8 +68,8 @@ impl Partition {
         }
     }
 
-    /// Handles an out-of-range read. Returns `Ok` if a concurrent trim moved the log start offset
-    /// since `seen`, in which case the caller retries.
+    /// Handles an out-of-range read. Returns `Ok` if a concurrent deletion moved the log start
+    /// offset since `before`, in which case the caller retries.
     fn check_log_start_moved(&self, seen: Visible) -> Result<(), ReadError> {
         self.refresh_log_start();
         if self.visible().log_start == seen.log_start {
@@ -105,7 +105,8 @@ impl Partition {
                 high = end_offset.min(middle);
             } else {
                 low = last + 1;
-                // Imported batches belong to no epoch, and clients take -1 for a truncation.
+                // Batches imported from another cluster have epoch -1, which clients would treat as
+                // a truncation.
                 floor = if at == IMPORTED_EPOCH { epoch } else { at };
             }
         }

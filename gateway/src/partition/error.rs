@@ -8,7 +8,7 @@ pub enum AppendError {
     /// The sequence number does not follow the producer's last one.
     #[error("out-of-order sequence number")]
     OutOfOrderSequence,
-    /// The producer epoch is older than the one that the partition or the fence table has.
+    /// The producer epoch is older than the partition's, or a coordinator has fenced it.
     #[error("stale producer epoch")]
     StaleEpoch,
     /// The producer's transaction state on the partition does not allow the batch.

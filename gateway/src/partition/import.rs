@@ -46,14 +46,14 @@ impl Partition {
         Ok(durable(tickets).await?)
     }
 
-    /// Aborts the imported transactions that are open.
+    /// Aborts the imported transactions that are open, so that the partition can accept producers.
     pub(crate) async fn abort_imported(self: &Arc<Self>) -> Result<(), AppendError> {
         let unused = Appended {
             base_offset: -1,
             log_start: -1,
             duplicate_of: None,
         };
-        // A queued import may still open one.
+        // Wait for queued imports, which may still open a transaction.
         let queued = self.wait_for_queued(&self.state.lock(), unused, Admitted::default());
         queued.outcome().await?;
         let now_ms = self.deps.env.clock.wall_ms();

@@ -79,6 +79,8 @@ impl BatchStatus {
 }
 
 impl Partition {
+    /// When a producer's transaction number `txn_seq` first and last wrote to the partition, if
+    /// this process saw that.
     pub(crate) fn trace(&self, pid: ProducerId, txn_seq: u64, is_active: bool) -> Option<Trace> {
         self.state.lock().traces.get(pid, txn_seq, is_active)
     }

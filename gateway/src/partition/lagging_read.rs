@@ -18,7 +18,8 @@ pub(super) async fn read(
     retry_if_empty(store, from < upto, query).await
 }
 
-/// Reads batches for a Fetch response.
+/// Reads batches for a Fetch response. `pass_on` may return file locations instead of bytes, for
+/// zero-copy sends.
 pub(super) async fn read_for_fetch(
     store: &dyn LogStore,
     id: LogId,

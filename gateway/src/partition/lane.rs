@@ -1,8 +1,8 @@
-//! A shard's lane: the task that applies the results of writes in the order they were queued. It
+//! The completion queue, whose task applies the results of writes in the order they were queued. It
 //! advances the high watermark and last stable offset, and wakes waiting fetches.
 //!
-//! The task wakes once per group commit and finds all of that commit's results ready. It never
-//! accesses the volume, and waits only for the next commit.
+//! Partitions that share group commits (a shard) share one queue, so the task wakes once per commit
+//! and finds all of its results ready. It does no file I/O, and waits only for the next commit.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::inspect::TxnWrite;
 use super::{AppendError, Appended, Partition, Status, Visible};
 use crate::protocol::admitted::Admitted;
 
-/// The operation that a lane entry waits for.
+/// The operation that a queue entry waits for.
 #[derive(Debug)]
 pub(super) enum Work {
     /// A queued batch.
@@ -36,13 +36,14 @@ pub(super) enum Work {
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) partition: Arc<Partition>,
+    /// The partition's generation when the entry was queued. A failed write increments it.
     pub(super) generation: u64,
     pub(super) work: Work,
     pub(super) reply: oneshot::Sender<Result<Appended, AppendError>>,
 }
 
-/// The sending side of a lane. The request memory budget bounds the queue, because every entry
-/// belongs to an admitted request or is a marker of a decided transaction.
+/// The sending side of the queue. The request memory budget bounds it, because every entry belongs
+/// to a request within that budget or is a marker of a decided transaction.
 #[derive(Debug, Clone)]
 pub struct Lane {
     entries: mpsc::UnboundedSender<Entry>,
@@ -52,7 +53,7 @@ pub struct Lane {
 const ENTRIES_PER_WAKE: usize = 256;
 
 impl Lane {
-    /// Starts a lane. The join future completes when every partition of the lane is gone.
+    /// Starts the task. The returned future completes when every partition that uses it is gone.
     pub fn start(env: &Env, name: &str) -> (Self, BoxFuture<'static, ()>) {
         let (entries, mut queue) = mpsc::unbounded_channel();
         let task = Box::pin(async move {

@@ -37,7 +37,8 @@ impl Partition {
         self.queue_marker(&mut self.state.lock(), marker)
     }
 
-    /// Queues an abort marker for a producer, unless its state is no longer `seen`.
+    /// Queues an abort marker for a hanging transaction, unless the producer's state is no longer
+    /// `expected`.
     pub(crate) fn abort_unchanged(
         self: &Arc<Self>,
         producer_id: ProducerId,
@@ -100,8 +101,8 @@ impl Partition {
         }
     }
 
-    /// Always false unless the simulation plants this fault: a fence must never reject a marker
-    /// (`INV-T4`).
+    /// Always false in production: fencing a producer must never reject its marker (`INV-T4`). The
+    /// simulation can enable this deliberate bug, to prove that its checks catch it.
     fn is_marker_fenced(&self, marker: Marker) -> bool {
         let ended = ProducerEpoch(marker.producer_epoch.0.saturating_sub(1));
         let fences = &self.deps.fences;

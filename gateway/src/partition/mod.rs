@@ -10,7 +10,7 @@
 //!   read again before the next batch is checked.
 //!
 //! Lock order: code that holds the partition lock may submit to the store's queue and read the
-//! fence table. It takes no other contended lock.
+//! table of fenced producer epochs. It takes no other contended lock.
 
 mod append;
 #[cfg(test)]
@@ -118,12 +118,14 @@ struct State {
     generation: u64,
     /// The data that became durable since the last snapshot.
     unsaved: snapshot::Unsaved,
-    /// Incremented when compaction drops entries from the index of aborted transactions.
+    /// Incremented when compaction drops entries from the index of aborted transactions, so that a
+    /// concurrent read knows to retry.
     aborted_forgotten: u64,
     /// The number of durable offsets found missing from the end of the log on opening.
     missing: i64,
     /// This broker has become the leader, and is opening the partition.
     taking_over: bool,
+    /// When recent transactions first and last wrote to the partition, for the admin API.
     traces: Traces,
 }
 
@@ -141,11 +143,11 @@ pub struct PartitionDeps {
     pub env: Env,
     /// The log store.
     pub store: Arc<dyn LogStore>,
-    /// The shard's task, which applies the results of writes in order.
+    /// The completion queue, whose task applies the results of writes in order.
     pub lane: Lane,
-    /// Snapshot files on the volume.
+    /// Storage for producer snapshots.
     pub snapshots: Arc<dyn SnapshotFiles>,
-    /// Paces snapshots across all partitions.
+    /// Schedules snapshots across all partitions.
     pub snapshot_pace: Arc<SnapshotPace>,
     /// Fenced producer epochs, whose batches every partition rejects.
     pub fences: Arc<FenceTable>,
@@ -155,7 +157,7 @@ pub struct PartitionDeps {
     pub refusals: Arc<StoreFailures>,
     /// Wakes the repair task when a storage error closes a partition.
     pub repair: Arc<Notify>,
-    /// Frees reserved space so that deletions can run on a full volume.
+    /// Frees reserved space so that deletions can run on a full disk.
     pub space: Option<SpaceWatch>,
     /// Limits concurrent decompression of large batches across all partitions.
     pub unpacking: Arc<Semaphore>,
@@ -205,8 +207,8 @@ impl Partition {
         *self.visible.borrow()
     }
 
-    /// Calls `with_producers` on the durable producer state, and returns its result with the
-    /// offsets at that moment. `with_producers` runs under the partition lock, so it must be short.
+    /// Calls `read` on the durable producer state, and returns its result with the offsets at that
+    /// moment. `read` runs under the partition lock, so it must be short.
     pub fn with_producers<R>(
         &self,
         with_producers: impl FnOnce(&ProducerStates) -> R,

@@ -1,5 +1,6 @@
-//! Chooses the thread that validates a batch. Small batches are decompressed on the async worker.
-//! Large ones, and all that are recompressed, run on blocking threads, a few at a time.
+//! Chooses the thread that validates a batch, so that decompression does not stall other requests.
+//! Small batches are decompressed on the async worker. Large ones, and all that are recompressed,
+//! run on blocking threads, a few at a time.
 
 use std::sync::Arc;
 
@@ -65,6 +66,7 @@ impl Partition {
             })
         };
         let fallback = validate.clone();
+        // `unpacking` limits concurrent decompression across all partitions.
         let permit = Arc::clone(&self.deps.unpacking).acquire_owned().await;
         let (sender, verdict) = oneshot::channel();
         let task = Box::pin(async move {
@@ -79,7 +81,8 @@ impl Partition {
     }
 }
 
-/// Whether validation failed only because the async worker's budget ran out.
+/// Whether validation failed in decompression (`Packed`) only because the async worker's budget ran
+/// out.
 fn is_over_budget(error: &ValidateError) -> bool {
     let ValidateError::InvalidRecord(InvalidRecord::Packed(why)) = error else {
         return false;

@@ -1,7 +1,8 @@
 //! Recovery: opening a partition, and finding the log end offset after a failed write.
 //!
-//! The log is authoritative. A snapshot is used only if its last batch is in the log with the same
-//! CRC (`INV-P4`). Later batches are replayed.
+//! The log is authoritative. A producer snapshot is used only if its last batch is in the log with
+//! the same CRC (`INV-P4`). Later batches are replayed. The `planted` branches are deliberate bugs
+//! that only the simulation enables.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -73,7 +74,7 @@ impl Partition {
         Ok(partition)
     }
 
-    /// Creates a closed partition, to be opened by [`Partition::reopen`].
+    /// Creates a partition that returns the retriable `Settling` error until [`Partition::reopen`].
     pub fn unopened(
         id: LogId,
         topic: Arc<str>,
@@ -262,7 +263,7 @@ impl Partition {
                 ) => {
                     self.deps.env.clock.sleep(RECOVERY_RETRY_INTERVAL).await;
                 }
-                // Its shard has moved to another broker.
+                // The partition has moved to another broker.
                 Err(_) if self.is_closed() => return,
                 Err(error) => {
                     if error != StoreError::Fenced {
@@ -312,8 +313,9 @@ impl Partition {
     }
 }
 
-/// Whether the batches that a snapshot names are in the log with the same CRCs (`INV-P4`). Batches
-/// below the log start offset are skipped: the trim that removed them wrote a snapshot first.
+/// Whether the batches that a snapshot names (its `proofs`) are in the log with the same CRCs
+/// (`INV-P4`). Batches below the log start offset are skipped: their deletion wrote a snapshot
+/// first.
 async fn snapshot_matches_log(
     store: &dyn LogStore,
     id: LogId,

@@ -151,7 +151,7 @@ impl Partition {
         }
     }
 
-    /// Whole batches below `upto`.
+    /// Whole batches below `upto`. Without `strict_limit`, the first may exceed `max_bytes`.
     async fn batches(
         &self,
         from: i64,
@@ -307,7 +307,8 @@ impl Partition {
         log_start == before || (listed != ListedOffset::NONE && listed.offset >= log_start)
     }
 
-    /// Runs `search` on a batch, on a blocking thread if the batch is compressed or large.
+    /// Runs `search`, which returns an offset and timestamp, on a batch. Uses a blocking thread if
+    /// the batch is compressed or large.
     async fn search_batch(
         &self,
         batch: &StoredBatch,

@@ -1,9 +1,12 @@
 //! Time- and size-based retention (`retention.ms`, `retention.bytes`).
 //!
 //! As in Kafka, whole segments are deleted, oldest first. Segments are virtual here: starting at
-//! the log start offset, the store's index entries ([`Piece`]) are grouped until `segment.bytes` or
-//! `segment.ms` would roll a segment. Retention moves the log start offset only to a segment
-//! boundary, so each check finds the same boundaries.
+//! the log start offset, the store's index entries ([`BatchRange`], listed by its `pieces` method)
+//! are grouped until `segment.bytes` or `segment.ms` would roll a segment. Retention moves the log
+//! start offset only to a segment boundary, so each check finds the same boundaries.
+//!
+//! Listing ranges may need I/O, so a fast path first uses *parts*: runs of consecutive ranges that
+//! the store lists from memory.
 
 use parking_lot::Mutex;
 use store_adapter::store::Piece;
@@ -11,10 +14,10 @@ use store_adapter::store::Piece;
 use super::{Partition, TrimError, Visible};
 pub use crate::config::RetentionRules;
 
-/// Size of the first query for pieces. It returns one piece, which usually shows that nothing has
+/// Size of the first query for ranges. It returns one range, which usually shows that nothing has
 /// expired. Each further query doubles the size.
 const FIRST_QUERY_BYTES: u64 = 1;
-/// Maximum log bytes requested in one query for pieces.
+/// Maximum log bytes requested in one query for ranges.
 pub(super) const QUERY_BYTES_MAX: u64 = 1 << 30;
 
 /// A partition's state at the time of a retention check.
@@ -31,7 +34,7 @@ pub struct RetentionInput {
     pub now_ms: i64,
 }
 
-/// Computes the new log start offset from a log's pieces, in offset order.
+/// Computes the new log start offset from a log's batch ranges, in offset order.
 #[derive(Debug, Clone)]
 pub struct RetentionPlanner {
     rules: RetentionRules,
@@ -64,7 +67,7 @@ impl RetentionPlanner {
         }
     }
 
-    /// Adds the next piece. Returns `false` once no further segment can expire.
+    /// Adds the next range. Returns `false` once no further segment can expire.
     pub fn push(&mut self, piece: &Piece) -> bool {
         if let Some(segment) = self.segment
             && self.would_roll(&segment, piece)
@@ -83,7 +86,7 @@ impl RetentionPlanner {
         segment.end = piece.last.saturating_add(1);
         segment.bytes = segment.bytes.saturating_add(piece.bytes);
         segment.max_timestamp = segment.max_timestamp.max(piece.max_timestamp);
-        // More pieces only make a segment larger and newer, so if it is retained now, it stays so.
+        // More ranges only make a segment larger and newer, so if it is retained now, it stays so.
         let segment = *segment;
         self.is_expired(&segment)
     }
@@ -128,11 +131,11 @@ impl RetentionPlanner {
     }
 }
 
-/// Returns `true` if `parts` (runs of pieces, from the log start offset on) prove that the first
-/// segment is retained, and thus the whole log. `first_timestamp` is the timestamp of the first
-/// piece. `held.bytes` may overestimate the log's size.
+/// Returns `true` if `parts`, from the log start offset on, prove that the first segment is
+/// retained, and thus the whole log. `first_timestamp` is the timestamp of the first range.
+/// `input.bytes` may overestimate the log's size.
 ///
-/// While whole parts fit into the first segment, so do all their pieces. The segment then ends no
+/// While whole parts fit into the first segment, so do all their ranges. The segment then ends no
 /// earlier than those parts, and is no smaller and no older.
 pub fn keeps_all(
     rules: RetentionRules,
@@ -166,19 +169,19 @@ pub fn keeps_all(
     !planner.is_expired(&known)
 }
 
-/// Caches `(log start offset, timestamp of the first piece)`. Valid until that offset moves.
+/// Caches `(log start offset, timestamp of the first range)`. Valid until that offset moves.
 #[derive(Debug, Default)]
 pub(super) struct FirstTimestampCache(Mutex<Option<(i64, i64)>>);
 
 impl FirstTimestampCache {
-    /// Clears the cache, because compaction may have changed the first piece.
+    /// Clears the cache, because compaction may have changed the first range.
     pub(super) fn clear(&self) {
         *self.0.lock() = None;
     }
 }
 
 impl Partition {
-    /// Fast path: returns `true` if it can prove, reading at most one piece, that nothing expired.
+    /// Fast path: returns `true` if it can prove, reading at most one range, that nothing expired.
     async fn keeps_all(
         &self,
         rules: RetentionRules,
@@ -266,7 +269,7 @@ impl Partition {
         self.bytes_before(self.visible().log_start, size.from).await
     }
 
-    /// Total size of the pieces from `start` on that begin before `upto`.
+    /// Total size of the ranges from `start` on that begin before `upto`.
     pub(super) async fn bytes_before(&self, start: i64, upto: i64) -> Result<u64, TrimError> {
         let (mut next, mut bytes) = (start, 0_u64);
         while next < upto {

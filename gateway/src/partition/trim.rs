@@ -70,6 +70,7 @@ impl Partition {
             return Ok(log_start);
         }
         if let Some(space) = &self.deps.space {
+            // A deletion must write before it frees space, so on a full disk it uses the reserve.
             space.release_reserve_file().await;
         }
         // Recovery can't replay deleted batches, so their producer state must be in a snapshot.
@@ -97,7 +98,7 @@ impl Partition {
         state.producers.trim(bounds.start);
         self.visible.send_modify(|visible| {
             visible.log_start = visible.log_start.max(bounds.start);
-            // The trim may have ended an imported transaction.
+            // The deletion may have ended an open transaction imported from another cluster.
             let last_stable = state.producers.last_stable_offset(visible.high_watermark);
             visible.last_stable = visible.last_stable.max(last_stable).max(visible.log_start);
         });

@@ -1,4 +1,5 @@
-//! The offsets that consumers can see, and an upper bound on the bytes that became readable.
+//! The offsets that consumers can see, and an upper bound on the bytes that became readable. The
+//! bound lets a waiting fetch skip reads that could not satisfy its minimum size.
 
 use super::Isolation;
 
@@ -17,7 +18,7 @@ pub struct Visible {
 }
 
 impl Visible {
-    /// An upper bound on the bytes that became readable at `isolation` since `then`.
+    /// An upper bound on the bytes that became readable at `isolation` since `earlier`.
     pub fn bytes_since(&self, then: &Self, isolation: Isolation) -> u64 {
         match isolation {
             Isolation::ReadCommitted if self.last_stable == then.last_stable => 0,
@@ -30,7 +31,8 @@ impl Visible {
     }
 }
 
-/// Added to [`Visible::bytes`] when recovery exposes batches of unknown size.
+/// Added to [`VisibleOffsets::bytes`] when recovery exposes batches of unknown size. It exceeds any
+/// fetch's minimum size.
 pub(super) const UNKNOWN_SIZE_BYTES: u64 = 1 << 40;
 
 #[cfg(test)]

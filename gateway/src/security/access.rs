@@ -111,7 +111,7 @@ impl Access {
     pub(crate) fn can_write_some_topic(&self) -> bool {
         let Some(it) = &self.0 else { return true };
         let (write, topic) = (Operation::Write, Resource::Topic);
-        // No topic has this name, so only wildcards and `allows_unlisted` apply to it.
+        // No topic has this name, so only wildcards and `allow_if_no_acl` apply to it.
         self.allows(write, topic, "\0")
             || (it.client()).is_some_and(|client| it.acls.allow_some(client, write, topic))
     }

@@ -16,8 +16,9 @@ const REAUTHENTICATION_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) struct Session {
     principal: Option<Arc<str>>,
     mechanism: Option<Mechanism>,
-    /// On the monotonic clock, like `renewable_from`.
+    /// When the session expires, on the monotonic clock.
     expires: Option<Duration>,
+    /// The earliest time at which the client may re-authenticate (KIP-368).
     renewable_from: Duration,
     phase: Phase,
 }
@@ -56,6 +57,7 @@ impl Session {
         matches!(self.phase, Phase::Failed)
     }
 
+    /// Routes a request with this API key and version. SaslHandshake v0 cannot re-authenticate.
     pub(crate) fn admit(&self, key: i16, version: i16, now: Duration) -> Admission {
         let is = |api: ApiKey| key == api as i16;
         let is_renewable = self.expires.is_some() && version > 0 && now >= self.renewable_from;
@@ -74,7 +76,8 @@ impl Session {
         }
     }
 
-    /// Begins an exchange with the requested mechanism. `None` (not enabled) fails the session.
+    /// Begins an exchange with the requested mechanism. `None` (not enabled) fails the session. An
+    /// unknown user's exchange imitates `decoy`, so that clients cannot tell which users exist.
     pub(crate) fn begin(&mut self, mechanism: Option<Mechanism>, decoy: Option<Arc<Credential>>) {
         self.phase = mechanism.map_or(Phase::Failed, |it| {
             Phase::Exchanging(it, Exchange::new(it.scram).with_decoy(decoy))

@@ -38,6 +38,7 @@ impl ClusterViews for Cluster {
         failed.map(|(broker, why)| (broker.0, why)).collect()
     }
 
+    /// Sends an admin query to another broker, which holds state that this one lacks.
     fn ask(
         &self,
         broker: i32,

@@ -1,4 +1,5 @@
-//! The admin API's view of topics, groups, configuration and recent activity.
+//! Implements the admin API's [`DataViews`] on a running broker: topics, records, groups,
+//! configuration and recent transaction activity.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,6 +78,7 @@ impl DataViews for Data {
         hosted_topic(&self.broker, name).map(|it| topic_of(&it))
     }
 
+    /// The offsets of the topic's partitions that this broker leads.
     fn led(&self, topic: &str) -> Vec<LedPartition> {
         let Ok(topic) = hosted_topic(&self.broker, topic) else {
             return Vec::new();
@@ -99,6 +101,7 @@ impl DataViews for Data {
         Some(self.broker.groups())
     }
 
+    /// When a producer's transaction number `txn_seq` first and last wrote to a partition.
     fn trace(&self, at: (&str, i32), pid: i64, txn_seq: u64, is_active: bool) -> Option<Trace> {
         let partition = led_partition(&self.broker, at.0, at.1).ok()?;
         partition.trace(ProducerId(pid), txn_seq, is_active)
@@ -143,6 +146,8 @@ impl DataViews for Data {
         Some(self.broker.config().settings.get(key).value)
     }
 
+    /// Transaction transitions from sequence number `from` on, and the next sequence number. `None`
+    /// during shutdown.
     fn events(&self, from: u64) -> Option<(Vec<HistoryLine>, u64)> {
         let (events, next) = self.activity.events(from);
         let lines = events
@@ -151,10 +156,12 @@ impl DataViews for Data {
         (!self.broker.is_stopping()).then(|| (lines.collect(), next))
     }
 
+    /// `(Unix second, [commits, aborts])` for recent seconds.
     fn outcomes(&self) -> Vec<(i64, [u64; 2])> {
         self.activity.outcomes()
     }
 
+    /// The time since each kind of poll of other brokers' files last succeeded.
     fn poll_ages(&self) -> Vec<(&'static str, Duration)> {
         let now = self.broker.env().clock.monotonic();
         let polled = self.broker.wakes().polled.lock();

@@ -127,7 +127,8 @@ impl Health {
     }
 }
 
-/// Checks shards and partitions: degraded if any is offline, not ready if all shards are.
+/// Checks partitions and the store's shards, each of which holds many partitions. The broker is
+/// degraded if any is offline, and not ready if all shards are.
 fn storage_checks(condition: &StorageHealth) -> [Check; 2] {
     let shards = match condition.closed.first() {
         Some(first) if condition.closed.len() == condition.shards => {
@@ -158,7 +159,8 @@ fn storage_checks(condition: &StorageHealth) -> [Check; 2] {
     [shards, Check::degraded("partitions", why)]
 }
 
-/// A broker that is out of touch serves nothing. A broken link only causes retriable errors.
+/// Not ready if this broker has lost contact with the cluster, because it then serves nothing. Only
+/// degraded if it cannot reach another broker, which causes retriable errors.
 fn cluster(link: &Link) -> Check {
     if !link.node().is_current() {
         let why = "failed to write a heartbeat or read the assignment within the session timeout";
@@ -171,7 +173,8 @@ fn cluster(link: &Link) -> Check {
     Check::degraded("cluster", (!failed.is_empty()).then(|| failed.join("; ")))
 }
 
-/// Describes the transaction and group slots that are still loading, if any.
+/// Describes the coordinator state that is still loading, if any. A slot is one hash bucket of
+/// transactional IDs or group IDs.
 fn loading(txns: usize, groups: usize) -> Option<String> {
     (txns + groups > 0)
         .then(|| format!("still loading {txns} transaction slots and {groups} group slots"))
@@ -277,7 +280,7 @@ pub(crate) fn serve(
     on_thread(env, options.serve(listener, parts, stop.cancelled_owned()))
 }
 
-/// Like [`serve`], before the broker has started. `/readyz` reports `why`.
+/// Like [`serve`], before the broker has started. `/readyz` reports `reason`.
 pub(crate) fn serve_starting(
     env: &Env,
     listener: TcpListener,

@@ -1,4 +1,6 @@
-//! The admin API's transaction queries and actions.
+//! Implements the admin API's [`TxnViews`] on a running broker: transaction queries and operator
+//! actions. Slow queries and file reads run on their own threads, so that the admin thread stays
+//! free for health probes.
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -36,7 +38,7 @@ use crate::handlers::list_transactions;
 use crate::layers::faults::Injector;
 use crate::metrics::error_name;
 
-/// Maximum transactional IDs that one pass processes.
+/// Maximum transactional IDs that one `reap` or `reconcile` call processes.
 const PASS_MAX: usize = 10_000;
 /// Transactional IDs processed concurrently.
 const CONCURRENCY_MAX: usize = 64;
@@ -118,10 +120,12 @@ impl TxnViews for Transactions {
         }))
     }
 
+    /// The hash bucket of a transactional ID, which decides its coordinator.
     fn slot_of(&self, id: &str) -> u32 {
         self.broker.txns().slot_of(id)
     }
 
+    /// Visits the transactions coordinated here. Returns the slots that could not be included.
     fn visit(&self, visitor: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
         self.broker.txns().visit(visitor)
     }
@@ -179,6 +183,8 @@ impl TxnViews for Transactions {
         })
     }
 
+    /// Up to `max` partitions whose last stable offset is below the high watermark, and their total
+    /// number.
     fn held_back(&self, max: usize) -> (Vec<(String, i32)>, usize) {
         let mut found = Vec::new();
         let mut count = 0;
@@ -209,6 +215,7 @@ impl TxnViews for Transactions {
         }))
     }
 
+    /// The transaction markers that brokers have queued for each other in shared files.
     fn marker_queue(&self) -> BoxFuture<'_, Result<(Vec<QueuedMarkers>, usize), String>> {
         Box::pin(self.files.run(|files| async move {
             let found = files.queues().await;
@@ -237,6 +244,7 @@ impl TxnViews for Transactions {
         Box::pin(txns.abort(id, Some(session), Some(txn_seq)))
     }
 
+    /// Aborts the transactions that have timed out.
     fn reap(&self) -> BoxFuture<'_, Pass> {
         let txns = self.broker.txns();
         let due = txns.overdue(self.env.clock.wall_ms());
@@ -251,12 +259,14 @@ impl TxnViews for Transactions {
         Box::pin(finish(self.broker.txns().clone()))
     }
 
+    /// Injects a fault that delays the markers of one transactional ID, or of all.
     fn hold(&self, transactional_id: Option<&str>) -> Option<HoldView> {
         let known = transactional_id.and_then(|id| self.transaction(id).ok().flatten());
         let pid = known.map(|entry| entry.pid);
         self.holds.add(transactional_id, pid).map(hold_view)
     }
 
+    /// Removes that fault, and completes the transactions that it delayed.
     fn release(&self, number: u64) -> bool {
         let found = self.holds.release(number);
         if found {
@@ -316,7 +326,8 @@ async fn finish(txns: Txns) -> Pass {
     pass
 }
 
-/// Runs `one` for up to [`PASS_MAX`] due IDs. `one` returns whether it had anything to do.
+/// Runs `action` for up to [`IDS_PER_RUN_MAX`] due IDs, and reports which succeeded or failed.
+/// `action` returns whether it had anything to do.
 async fn run_pass<F: Future<Output = Result<bool, String>> + Send>(
     due: Vec<Arc<str>>,
     one: impl Fn(Arc<str>) -> F + Send,

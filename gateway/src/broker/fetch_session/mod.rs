@@ -88,7 +88,7 @@ pub struct FetchPlan {
     pub session_id: i32,
     /// Whether the response omits unchanged partitions.
     pub incremental: bool,
-    /// Partitions in the order in which they are served.
+    /// The partitions to read and their parameters, in the order in which they are served.
     pub wishes: Vec<(FetchKey, FetchParams)>,
 }
 
@@ -101,7 +101,7 @@ pub struct SessionRequest {
     pub epoch: i32,
     /// Whether topics are named by id (v13+).
     pub by_id: bool,
-    /// Partitions listed.
+    /// The requested partitions and their parameters.
     pub wishes: Vec<(FetchKey, FetchParams)>,
     /// Partitions to forget.
     pub forgotten: Vec<FetchKey>,
@@ -256,6 +256,7 @@ impl FetchSessions {
         // After an error, the next response includes the partition even if it is unchanged.
         entry.sent = (!summary.has_error).then_some(now);
         if summary.has_records {
+            // Move it to the end of the read order, so that it cannot starve the other partitions.
             session.order.remove(&entry.position);
             entry.position = session.next_position;
             session.order.insert(session.next_position, key.clone());
@@ -264,6 +265,7 @@ impl FetchSessions {
         changed || summary.has_records || summary.has_error
     }
 
+    /// Creates a session and returns its ID, or 0 if it is empty or does not fit in the cache.
     fn open(&mut self, request: &SessionRequest, now_ms: u64, random: u64) -> i32 {
         let bytes = request.wishes.iter().map(|(key, _)| key.bytes()).sum();
         if request.wishes.is_empty() || bytes > SESSION_MAX || self.slots == 0 {
@@ -321,6 +323,8 @@ impl FetchSessions {
             .map(|(id, _)| *id)
     }
 
+    /// Makes space for a session of `size` partitions, and returns whether it could. Evicts an idle
+    /// session, or else a smaller one that is older than [`EVICTION_MS`].
     fn evict_for_slot(&mut self, size: usize, now_ms: u64) -> bool {
         if self.sessions.len() < self.slots {
             return true;

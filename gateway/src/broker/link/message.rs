@@ -14,14 +14,17 @@ use store_adapter::ids::ProducerId;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Request {
+    /// Checks with the coordinator that partitions are in the open transaction (KIP-890).
     VerifyPartitions(Txn, Vec<RequestedPartition>),
     AddPartitions(Txn, Vec<RequestedPartition>),
     VerifyGroup(Txn, Arc<str>),
     AddGroup(Txn, Arc<str>),
+    /// Queries these producers' *decided* transactions whose markers may be unwritten.
     Undecided(BTreeSet<ProducerId>),
+    /// Queries the producers of each `(topic, partition)`.
     Producers(Vec<(String, i32)>),
     Hint(Hint),
-    /// Responds when the broker serves the assignment that is on the volume.
+    /// Makes the receiver load and apply the controller's latest assignment before it responds.
     CatchUp,
     Forward(Forwarded),
     /// A query of the admin API, which defines its form.
@@ -33,20 +36,23 @@ pub(crate) enum Request {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Txn {
     pub(crate) id: String,
+    /// The producer ID and epoch.
     pub(crate) session: Session,
     pub(crate) client: Option<Client>,
 }
 
-/// Files that have changed. A hint carries no state: it only saves the wait for the next poll.
+/// Notifies a broker that shared files have changed. A hint carries no state: it only saves the
+/// wait for the next poll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Hint {
-    /// The receiver's marker queue has an entry.
+    /// The sender has queued transaction markers for the receiver to write.
     Queue,
-    /// An entry that the receiver queued is done.
+    /// The sender has written markers that the receiver queued.
     Done,
+    /// The sender has fenced a producer epoch.
     Fences,
-    /// The assignment, or a registration.
+    /// The controller's assignment or a broker's registration has changed.
     Assignment,
 }
 
@@ -80,6 +86,7 @@ pub(crate) struct Producer {
 pub(crate) enum Response {
     Verified(Verified),
     Added(Added),
+    /// For `VerifyGroup`: the open transaction's sequence number, if the group is in it.
     InTxn(Option<u64>),
     Undecided(PendingMarkerReport),
     /// One entry per requested partition; `None` unless the receiver leads it.

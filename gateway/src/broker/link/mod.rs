@@ -20,7 +20,7 @@ use store_adapter::runtime::{BoxFuture, Env};
 use self::message::{Hint, Request, Response, Txn};
 use super::Peers;
 
-/// How long a broker waits for another one, which may have to write a transaction slot.
+/// How long a broker waits for another one, which may have to persist transaction state first.
 pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a request to another broker got no response.
@@ -79,7 +79,7 @@ impl Link {
         ids.filter(|id| *id != self.node.broker()).collect()
     }
 
-    /// Sends a request. Fails after the timeout `timeout`, or if the target stops or restarts.
+    /// Sends a request. Fails after `timeout`, or if the target stops or restarts.
     pub(crate) async fn call(
         &self,
         to: BrokerId,
@@ -118,7 +118,8 @@ impl Link {
         join_all(self.others().into_iter().map(call)).await
     }
 
-    /// Sends a hint in the background. It may be lost.
+    /// Notifies a broker, in the background, that shared files changed. A lost hint only delays it
+    /// until its next poll.
     pub(crate) fn hint(&self, to: BrokerId, hint: Hint) {
         let link = self.clone();
         let task = async move { drop(link.call(to, &Request::Hint(hint), PEER_TIMEOUT).await) };
@@ -147,7 +148,8 @@ impl Link {
         self.unreachable.lock().clone()
     }
 
-    /// Sends a request to a transaction's remote coordinator.
+    /// Sends a request to a transaction's remote coordinator. `extract` returns the payload of the
+    /// expected kind of response.
     fn call_coordinator<T: Send + 'static>(
         &self,
         (id, session, client): (&str, Session, Option<&Client>),
@@ -231,7 +233,8 @@ impl Peers for Link {
         self.call_coordinator((id, session, client), request, added)
     }
 
-    /// The slots of a broker that does not respond are missing from the result.
+    /// Collects the decided transactions whose markers may be unwritten. A broker that does not
+    /// respond is skipped; the caller detects that from the report's coverage.
     fn undecided(
         &self,
         producers: &BTreeSet<ProducerId>,

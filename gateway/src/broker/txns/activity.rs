@@ -1,5 +1,6 @@
-//! Recent transitions and outcomes in memory, for the event stream, the charts and the metrics.
-//! Readers pull from bounded buffers, so a slow one misses events and delays nobody.
+//! Keeps recent transaction state transitions and commit and abort counts in memory, for the admin
+//! API's event stream, charts and metrics. Readers pull from bounded buffers, so a slow one misses
+//! events and never delays a transaction.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,11 +16,12 @@ use store_adapter::runtime::{BoxFuture, Env};
 use crate::metrics::TxnMetrics;
 
 const EVENTS_MAX: usize = 4096;
-/// Partitions and groups in all buffered events.
+/// Maximum partitions and groups in all buffered events, which bounds their memory.
 const NAMES_MAX: usize = 1 << 17;
 /// Seconds for which outcomes are counted.
 const SECONDS_MAX: usize = 600;
 
+/// A state transition of the transactional ID `id`.
 #[derive(Debug)]
 pub(crate) struct Event {
     pub(crate) id: Arc<str>,
@@ -34,7 +36,7 @@ struct Recent {
     /// The sequence number of the next event.
     next: u64,
     names: usize,
-    /// A second since the Unix epoch, with its commits and aborts.
+    /// `(Unix second, [commits, aborts])`, oldest first.
     outcomes: VecDeque<(i64, [u64; 2])>,
 }
 
@@ -63,6 +65,7 @@ impl Activity {
             event.transition.at_ms / 1000,
             event.transition.to.completed(),
         );
+        // Count a transaction once: when it moves from a prepare state to a complete one.
         let outcome = outcome.filter(|_| event.transition.from.prepared().is_some());
         let recent = &mut *self.recent.lock();
         if let Some(commit) = outcome {
@@ -101,7 +104,8 @@ impl Activity {
     }
 }
 
-/// Slot files whose writes are timed.
+/// Wraps the coordinator's state files, one per slot (hash bucket of transactional IDs), to measure
+/// write latency.
 #[derive(Debug)]
 pub(crate) struct TimedSlots {
     pub(crate) files: Arc<dyn SlotFiles>,

@@ -1,4 +1,6 @@
-//! Wake-up hints. The polls alone finish every transaction; hints make that take milliseconds.
+//! Wake-up hints between brokers. Brokers exchange transaction markers and fenced producer epochs
+//! through shared files, which they poll. Polling alone completes every transaction; a hint after
+//! each write makes that take milliseconds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,18 +16,23 @@ use tokio::sync::Notify;
 use crate::broker::link::Link;
 use crate::broker::link::message::Hint;
 
-/// Makes a pass run now. A wake-up during a pass causes one more.
+/// Signals that make a periodic transaction task run now. A signal during a run causes one more.
 #[derive(Debug, Default)]
 pub(crate) struct Wakes {
+    /// Polls for markers that other brokers queued for this one.
     pub(crate) receive: Arc<Notify>,
+    /// Polls for confirmations of the markers that this broker queued.
     pub(crate) settle: Arc<Notify>,
+    /// Polls for producer epochs that other brokers fenced.
     pub(crate) fences: Arc<Notify>,
+    /// Completes prepared transactions.
     pub(crate) reconcile: Arc<Notify>,
     /// When each poll of other brokers' files last succeeded, by the monotonic clock.
     pub(crate) polled: Mutex<BTreeMap<&'static str, Duration>>,
 }
 
-/// Ports that send a hint after each write that another broker waits for.
+/// Wraps the coordinator's interfaces to send a hint after each write that another broker polls
+/// for.
 pub(crate) fn with_hints(ports: TxnPorts, link: &Link) -> TxnPorts {
     TxnPorts {
         queue: Arc::new(Hinting(link.clone(), ports.queue)),
@@ -34,6 +41,7 @@ pub(crate) fn with_hints(ports: TxnPorts, link: &Link) -> TxnPorts {
     }
 }
 
+/// The link that sends the hints, and the wrapped interface.
 #[derive(Debug)]
 struct Hinting<T: ?Sized>(Link, Arc<T>);
 

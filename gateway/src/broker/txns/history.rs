@@ -1,9 +1,11 @@
-//! Transaction history: a bounded, best-effort log of state transitions on the volume, for
-//! operators.
+//! Transaction history: a bounded, best-effort log of state transitions, for operators.
 //!
-//! One I/O task appends transitions from a bounded queue to files named by slot and owner epoch. It
-//! never syncs, and no Kafka request waits for it. Entries are counted and dropped if the queue is
-//! full or a write fails. Reads use the same queue, so they see all earlier writes.
+//! Each slot (hash bucket of transactional IDs) has its own files in shared storage. Their names
+//! include the epoch of the slot's owner, so two owners never write the same file.
+//!
+//! One I/O task appends transitions from a bounded queue. It never syncs, and no Kafka request
+//! waits for it. Entries are counted and dropped if the queue is full or a write fails. Reads use
+//! the same queue, so they see all earlier writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -58,13 +60,14 @@ pub struct HistoryRead {
 struct Record {
     slot: u32,
     event: Arc<Event>,
-    /// Its share of [`QUEUE_NAMES_MAX`], released after the write.
+    /// Its share of [`QUEUE_PARTICIPANTS_MAX`], released after the write.
     permit: OwnedSemaphorePermit,
 }
 
 #[derive(Debug)]
 enum Command {
     Record(Record),
+    /// The slot, the transactional ID, and the channel for the result.
     Read(u32, Arc<str>, oneshot::Sender<Result<HistoryRead, String>>),
     /// The sender is dropped when everything before it is written.
     Flush(oneshot::Sender<()>),
@@ -74,7 +77,7 @@ enum Command {
 #[derive(Debug)]
 pub struct History {
     commands: mpsc::Sender<Command>,
-    /// Enforces [`QUEUE_NAMES_MAX`].
+    /// Enforces [`QUEUE_PARTICIPANTS_MAX`].
     budget: Arc<Semaphore>,
     owned: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
     counters: Arc<HistoryCounters>,
@@ -204,7 +207,8 @@ struct Worker {
 impl Worker {
     async fn run(mut self, mut queue: mpsc::Receiver<Command>) {
         let mut next = None;
-        // Each batch adds its interval. Batches wait once this is over `BURST` ahead of the clock.
+        // A rate limit: each batch advances `due` by its interval, and waits if `due` is then more
+        // than `BURST` ahead of the clock.
         let mut due = Duration::ZERO;
         loop {
             let first = match next.take() {

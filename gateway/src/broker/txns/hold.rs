@@ -1,7 +1,8 @@
-//! An injected fault that delays markers, so that a transaction can be observed in `PrepareCommit`
-//! or `PrepareAbort`.
+//! A *hold* is a fault, injected through the admin API, that delays transaction markers so that a
+//! transaction can be observed in `PrepareCommit` or `PrepareAbort`.
 //!
-//! It wraps the coordinator's [`TxnPorts`]. A held write fails after a short wait and is retried.
+//! It wraps [`TxnPorts`], the interfaces through which the coordinator applies its decisions. A
+//! held write fails after a short wait and is retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use tokio::sync::watch;
 
 /// Maximum number of active holds.
 const HOLDS_MAX: usize = 1000;
-/// How long a held write waits before it fails, so that the reconcile pass can move on to other
-/// transactions.
+/// How long a held write waits before it fails, so that the task that completes prepared
+/// transactions can move on to others.
 const WAIT: Duration = Duration::from_secs(1);
 
 /// An active fault that holds markers.
@@ -33,7 +34,8 @@ pub struct Hold {
     pub transactional_id: Option<Arc<str>>,
     /// Creation time, in ms since the Unix epoch.
     pub since_ms: i64,
-    /// Attempts held so far: marker writes, queue entries and offset decisions.
+    /// The number of attempts held so far: to write markers, to queue them for other brokers, or to
+    /// commit or drop offsets.
     pub orders: u64,
 }
 
@@ -149,7 +151,7 @@ impl Holds {
         Some(rule.hold.number)
     }
 
-    /// Waits until no hold applies to `pid`, or fails after [`WAIT`].
+    /// Waits until no hold applies to `pid`, or fails after [`HOLD_TIMEOUT`].
     async fn wait_for_release(&self, pid: ProducerId) -> Result<(), PortError> {
         if self.matching_hold(pid, true).is_none() {
             return Ok(());
@@ -170,7 +172,7 @@ impl Holds {
     }
 }
 
-/// A port that is subject to holds.
+/// The holds, and the coordinator interface that they delay.
 #[derive(Debug)]
 struct Held<P: ?Sized>(Arc<Holds>, Arc<P>);
 

@@ -10,7 +10,8 @@ use uuid::Uuid;
 use crate::broker::Broker;
 use crate::partition::{AppendError, Marker, Partition};
 
-/// The marker sink for local partitions. It is created before the broker, and bound to it later.
+/// Writes the coordinator's markers to local partitions. The broker needs the coordinator to start,
+/// so this is created first and bound to the broker later.
 #[derive(Debug, Default)]
 pub struct LocalMarkers {
     broker: OnceLock<Weak<Broker>>,

@@ -1,5 +1,6 @@
-//! Applies the transaction coordinator's decisions on this broker: markers, staged offsets, fences,
-//! marker queues between brokers, and history.
+//! Applies the transaction coordinator's decisions on this broker: writes markers or queues them
+//! for other brokers, commits or drops transactional offsets, fences old producer epochs, and
+//! records history.
 
 pub(crate) mod activity;
 pub(crate) mod hints;
@@ -39,6 +40,7 @@ pub fn ports(
 ) -> TxnPorts {
     TxnPorts {
         ids,
+        // Finds the broker that owns a partition or group.
         homes: passes.homes.clone(),
         markers: passes.markers.clone(),
         groups: Arc::new(passes.offsets.clone()),

@@ -1,4 +1,5 @@
-//! Finds the broker that owns a partition or group, from this node's view of the cluster.
+//! Finds the broker that leads a partition or coordinates a group, so that the transaction
+//! coordinator knows where to send markers and offset decisions.
 
 use std::sync::Arc;
 
@@ -8,7 +9,8 @@ use coordinator::service::txns::OwnerLookup;
 use store_adapter::ids::BrokerId;
 use uuid::Uuid;
 
-/// Looks up owners in the assignment. A topic counts as deleted only if it has a tombstone.
+/// Looks up owners in this node's view of the cluster. A topic counts as deleted only if it has a
+/// tombstone: one that is merely unknown may still need its markers.
 #[derive(Debug, Clone)]
 pub struct NodeOwnerLookup(pub ClusterNode);
 

@@ -1,9 +1,10 @@
-//! Periodic transaction tasks, or *passes*. They abort timed-out transactions, complete prepared
-//! ones, expire transactional IDs, save derived state, and poll other brokers' fences and marker
-//! queues.
+//! Periodic transaction tasks. They abort timed-out transactions, complete ("reconcile") prepared
+//! ones, expire transactional IDs and save completed states. They also poll the shared files in
+//! which brokers publish fenced producer epochs and queue markers for each other.
 //!
-//! A pass may run concurrently with any request, because the coordinator rechecks each action.
-//! Prepared transactions are first reconciled as soon as their slot is loaded.
+//! A task may run concurrently with any request, because the coordinator rechecks each action.
+//! Coordinator state loads by slot (a hash bucket of IDs), and prepared transactions are first
+//! reconciled as soon as their slot is loaded.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -21,9 +22,9 @@ use super::QueuePasses;
 use crate::broker::Broker;
 use crate::broker::link::message::Hint;
 
-/// Transactional IDs that one pass processes concurrently.
+/// Transactional IDs that one task processes concurrently.
 const CONCURRENCY: usize = 64;
-/// If no ID finishes for this long, the pass leaves the running ones in the background.
+/// If no ID finishes for this long, the task leaves the running ones in the background.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Base of the reconcile backoff, which doubles before each wait, including the first.
 const BACKOFF_BASE: Duration = Duration::from_millis(25);
@@ -33,14 +34,15 @@ const LOADING_BACKOFF_MAX: Duration = Duration::from_millis(400);
 /// Interval between pings to other brokers.
 const PING: Duration = Duration::from_secs(2);
 
+// The kinds of poll whose last success the admin API reports.
 const FENCES: &str = "fences";
 const MARKERS: &str = "markers";
 const CONFIRMATIONS: &str = "confirmations";
 
-/// IDs that a pass is processing, including those still running from an earlier run.
+/// IDs that a task is processing, including those still running from an earlier run.
 type Busy = Arc<Mutex<BTreeSet<Arc<str>>>>;
 
-/// Starts the passes, which end at shutdown. Each has its own task, so none blocks another.
+/// Starts the tasks, which end at shutdown. They run independently, so none blocks another.
 pub fn start_passes(broker: &Arc<Broker>, queues: QueuePasses) {
     let (config, wakes) = (broker.config(), broker.wakes());
     for kind in [FENCES, MARKERS, CONFIRMATIONS] {
@@ -84,11 +86,12 @@ async fn reconcile_loop(broker: Weak<Broker>, interval: Duration, queues: QueueP
     let (mut next_sweep, busy) = (None, Busy::default());
     while let Some(broker) = broker.upgrade() {
         let clock = broker.env().clock.clone();
-        // Check before the pass, so that a slot that loads during it gets another pass.
+        // Check before reconciling, so that a slot that loads meanwhile gets another run.
         loading = loading && is_loading(&broker);
         reconcile(&broker, &busy).await;
         let now = clock.monotonic();
-        // Delay the first sweep, so that acknowledgments from before startup are processed first.
+        // A sweep removes obsolete marker queue files. Delay the first, so that acknowledgments
+        // from before startup are processed first.
         if !loading && now >= *next_sweep.get_or_insert(now + interval) {
             next_sweep = Some(now + interval);
             if let Err(error) = queues.queues.sweep(broker.txns()).await {
@@ -140,6 +143,7 @@ pub(crate) fn spawn(
     broker.env().runtime.spawn(name, task)
 }
 
+/// Calls `run` after each `interval`, or sooner when `wake` is signaled.
 fn every<F>(
     broker: &Arc<Broker>,
     name: &str,
@@ -225,7 +229,8 @@ async fn poll_fences(broker: Arc<Broker>) {
     }
 }
 
-/// Polls for acknowledgments of the markers queued for other brokers.
+/// Polls for acknowledgments of the markers queued for other brokers, and requeues markers whose
+/// partition or group has moved.
 async fn poll_confirmations(broker: Arc<Broker>, queues: QueuePasses, busy: Busy) {
     for_each_id(&broker, &busy, broker.txns().owed(), |txns, id| {
         let (queues, owners) = (queues.queues.clone(), queues.homes.clone());
@@ -251,7 +256,7 @@ async fn receive(broker: Arc<Broker>, queues: QueuePasses) {
         if let Some((_, owner)) = link.node().view().assignment.txn_slot(id) {
             link.hint(owner.broker, Hint::Done);
         }
-        // A pass may have skipped the producer's next entry meanwhile.
+        // A poll may have skipped the producer's next entry meanwhile.
         wake.notify_one();
     };
     match queues.receive_then(done).await {

@@ -1,4 +1,7 @@
-//! Applies the markers and offset decisions that other brokers queued for this one.
+//! Applies the transaction markers and offset decisions that other brokers queued for this one.
+//!
+//! Instead of sending WriteTxnMarkers, a coordinator writes a file into the target broker's *marker
+//! queue*, a directory in shared storage. That broker polls its queue and acknowledges each entry.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +21,7 @@ use crate::partition::Marker;
 /// Maximum producers whose entries are applied concurrently.
 const RECEIVED_MAX: usize = 4096;
 
-/// The state of the passes that poll marker queues.
+/// The state shared by the tasks that poll marker queues.
 #[derive(Debug, Clone)]
 pub struct QueuePasses {
     /// The queue files.
@@ -33,13 +36,13 @@ pub struct QueuePasses {
     pub busy: Arc<Mutex<BTreeSet<ProducerId>>>,
 }
 
-/// The part of a queue entry that this broker owns.
+/// The partitions and groups of a queue entry that this broker owns.
 #[derive(Debug, Default)]
 struct Share {
     partitions: TopicPartitions,
     ids: TopicIds,
     groups: Groups,
-    /// Whether another part belongs to another broker, or has no known owner.
+    /// Whether the entry also has targets that belong to another broker, or have no known owner.
     has_remainder: bool,
 }
 
@@ -56,8 +59,8 @@ impl QueuePasses {
         self.receive_then(|_| {}).await
     }
 
-    /// Like [`Self::receive`], and calls `done` with each transactional ID that had an entry
-    /// acknowledged.
+    /// Like [`Self::receive`], and calls `on_acknowledged` with each transactional ID that had an
+    /// entry acknowledged.
     pub(super) async fn receive_then(
         &self,
         done: impl FnOnce(&str) + Clone + Send + 'static,
@@ -113,6 +116,7 @@ impl QueuePasses {
         }
     }
 
+    /// Applies an entry to its local targets. Returns whether it has no others.
     async fn apply(&self, one: &ReceivedEntry) -> Result<bool, PortError> {
         let share = self.share(one);
         let file = &one.file;

@@ -2,8 +2,10 @@
 //! (KIP-890, `INV-T3`). Before Produce v12, the coordinator checks that the partition is in the
 //! transaction. From v12 on, it adds the partition.
 //!
-//! A batch that matches an aborted one is verified too: it is a duplicate only if no later
-//! transaction includes the partition.
+//! A [`Guard`] is registered first, to detect a transaction that ends during verification.
+//!
+//! A batch with the sequence numbers of an aborted one is verified too: it is a duplicate only if
+//! no later transaction includes the partition.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use crate::broker::{Broker, HostedTopic};
 use crate::partition::{Guard, Partition, TxnStart};
 use crate::protocol::api::RequestContext;
 
-/// First version of Produce whose batches add their partitions themselves (TV2).
+/// The first Produce version that adds partitions implicitly (transaction protocol version 2).
 const IMPLICIT_FROM: i16 = 12;
 
 /// Why verification failed.
@@ -106,6 +108,7 @@ pub(crate) struct VerifyRequest {
 pub(crate) fn precheck(broker: &Broker, version: i16, candidates: Vec<Candidate>) -> Precheck {
     let implicit = version >= IMPLICIT_FROM;
     let off = !implicit && !broker.config().txn_partition_verification;
+    // A deliberate bug that only the simulation enables, to prove that its checks catch it.
     let off = off || planted(Fault::NotVerified);
     let reuses = |one: &Candidate| one.partition.reuses_aborted(&one.header);
     if off && !candidates.iter().any(reuses) {
@@ -152,8 +155,8 @@ fn resolve_locally(guard: Option<Guard>) -> Verification {
 }
 
 impl VerifyRequest {
-    /// Queries the coordinator. Waits at most [`GATE_WAIT_MS`], or [`PEER_TIMEOUT`] if it is
-    /// remote.
+    /// Queries the coordinator. A local one gets as long as a request may wait for the previous
+    /// transaction to finish; a remote one gets [`PEER_TIMEOUT`].
     pub(crate) async fn send(
         self,
         broker: &Broker,
@@ -182,8 +185,10 @@ impl VerifyRequest {
                 Err(why) => *why,
             };
             if why.is_retriable() {
+                // The producer's later in-flight batches must not overtake the retry.
                 one.partition.record_rejection(&one.header);
             } else if guard.matches_aborted() {
+                // No later transaction includes the partition, so the batch is a duplicate.
                 guard.deny();
                 return Verification::Passed(guard);
             }

@@ -1,4 +1,8 @@
-//! Decides whether a compaction pass is due, querying the store as little as possible.
+//! Decides whether a partition is due for compaction, with as little I/O as possible.
+//!
+//! The store describes a log as batch ranges at two levels: `parts` are coarse and come from
+//! memory, while `pieces` are finer and may need I/O. Only sealed (rolled) files can be compacted,
+//! and `settled` is the offset where they end.
 
 use coordinator::machine::producer::ProducerStates;
 use store_adapter::store::Piece;
@@ -38,6 +42,7 @@ impl Partition {
             last_stable,
             ..
         } = visible;
+        // The last batch is never compacted: the snapshot is validated against it (`INV-P4`).
         let upto = last_stable.min(high_watermark).min(last.base_offset);
         let clean_upto = self.cleaned.lock().upto.max(log_start);
         let cleanable_end = if pass.may_seal {
@@ -104,7 +109,8 @@ impl Partition {
         planner.finish(clean).is_some()
     }
 
-    /// Creates a planner with the timestamps of the first dirty piece and the first active one.
+    /// Creates a planner with the timestamps of the first dirty range and the first in the active
+    /// file.
     async fn planner(
         &self,
         rules: CompactionRules,
@@ -130,8 +136,8 @@ impl Partition {
         Ok(planner)
     }
 
-    /// The timestamp of the first piece at or after `from`, cached in the field that `cache`
-    /// selects. The first value seen is kept, because a piece that is still growing would otherwise
+    /// The timestamp of the first range at or after `from`, cached in the field that `cache`
+    /// selects. The first value seen is kept, because a range that is still growing would otherwise
     /// never age.
     async fn first_timestamp(
         &self,

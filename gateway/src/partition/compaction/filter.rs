@@ -130,10 +130,13 @@ pub fn last_written(states: &ProducerStates, upto: i64) -> Vec<(ProducerId, Last
 }
 
 impl CompactionFilter for CleanerFilter {
+    /// Filters one batch.
     fn sift(&self, batch: &StoredBatch) -> Retained {
         self.judge(&batch.bytes)
     }
 
+    /// Filters a batch that follows data which the store skipped as corrupt. Keeps all tombstones,
+    /// since that data may hold older records of their keys.
     fn sift_behind_unsifted(&self, batch: &StoredBatch) -> Retained {
         self.filter_batch(&batch.bytes, true)
     }
@@ -196,6 +199,7 @@ impl CleanerFilter {
         if !tombstones || header.delete_horizon().is_some() {
             return Ok(rebuilt);
         }
+        // A tombstone survived its first compaction, so rebuild again to store a delete horizon.
         rebuild(batch, Some(self.horizon()), |record| {
             self.keeps(header, record)
         })
@@ -212,6 +216,7 @@ impl CleanerFilter {
         let delta = i64::from(record.offset_delta);
         let offset = header.base_offset.saturating_add(delta);
         let newest = self.newest.of(key);
+        // A deliberate bug that only the simulation enables, to prove that its checks catch it.
         if planted(Fault::NewestNotKept) {
             return newest.is_some_and(|newest| offset < newest);
         }

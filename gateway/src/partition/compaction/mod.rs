@@ -53,9 +53,9 @@ pub(super) struct CleanerState {
     not_before_ms: i64,
     /// Current backoff in ms, or 0 if the last pass made progress.
     backoff_ms: i64,
-    /// Cached `(offset, timestamp)` of the first dirty piece, for `max.compaction.lag.ms`.
+    /// Cached `(offset, timestamp)` of the first dirty batch range, for `max.compaction.lag.ms`.
     first_dirty: Option<(i64, i64)>,
-    /// The same for the first dirty piece in the active file, for `segment.ms`.
+    /// The same for the first dirty batch range in the active file, for `segment.ms`.
     first_active: Option<(i64, i64)>,
 }
 
@@ -77,7 +77,7 @@ pub struct CompactionPass {
     /// `log.cleaner.dedupe.buffer.size`: memory for the keys of all partitions that are compacted
     /// together, in bytes.
     pub budget: usize,
-    /// Whether the pass may seal the store's active file.
+    /// Whether the pass may seal (roll) the store's active file, to make its records cleanable.
     pub may_seal: bool,
     /// `log.cleaner.io.max.bytes.per.second`; `None` is no limit.
     pub bytes_per_second: Option<NonZeroU64>,
@@ -101,14 +101,17 @@ impl fmt::Debug for CancelableFilter {
 }
 
 impl CompactionFilter for CancelableFilter {
+    /// Filters one batch.
     fn sift(&self, batch: &StoredBatch) -> Retained {
         self.filter.sift(batch)
     }
 
+    /// Filters a batch that follows data which the store skipped as corrupt ("unsifted").
     fn sift_behind_unsifted(&self, batch: &StoredBatch) -> Retained {
         self.filter.sift_behind_unsifted(batch)
     }
 
+    /// Whether the rewrite should continue.
     fn stands(&self) -> bool {
         (self.pass_lookup)(self.log).is_some_and(|now| now.rules.allow(&self.rules))
     }
@@ -118,8 +121,9 @@ impl CompactionFilter for CancelableFilter {
 #[derive(Debug)]
 struct PreparedRewrite {
     scan: Scan,
+    /// The request to the store. Its `sieve` field is the compaction filter.
     rewrite: Rewrite,
-    /// See [`CleanerFilter::awaited_ms`].
+    /// The latest pending delete horizon, which the filter sets during the rewrite.
     delete_horizon_ms: Arc<AtomicI64>,
     /// Memory used by its filter, in bytes.
     bytes: usize,
@@ -214,6 +218,7 @@ async fn prepare_chunk(
     due
 }
 
+/// Runs the rewrites concurrently, except those that a config change has canceled.
 async fn rewrite_all(mut due: Vec<(Arc<Partition>, PreparedRewrite)>, report: &mut OutcomeFn<'_>) {
     due.retain(|(partition, prepared)| {
         let is_valid = prepared.rewrite.sieve.stands();
@@ -321,6 +326,7 @@ impl Partition {
             cleaned.unreadable_upto = rewritten.unsifted_upto;
         }
         if scan.opaque > 0 {
+            // Some batches could not be parsed.
             cleaned.unreadable_upto = cleaned.unreadable_upto.max(Some(scan.end()));
         }
         // Keep the previous delete horizon if the rewrite did not cover the whole clean section.

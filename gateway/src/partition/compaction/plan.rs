@@ -1,5 +1,6 @@
 //! Pure planning of whether to compact a log and up to which offset, from the store's index entries
-//! ([`Piece`]).
+//! ([`BatchRange`]). As with Kafka's active segment, the store's active file can be compacted only
+//! after it is sealed (rolled).
 
 use store_adapter::store::Piece;
 
@@ -33,14 +34,14 @@ pub struct Plan {
     pub seal: bool,
 }
 
-/// Builds a [`Plan`] from a log's pieces, in offset order.
+/// Builds a [`Plan`] from a log's batch ranges, in offset order.
 #[derive(Debug, Clone)]
 pub struct Planner {
     rules: CompactionRules,
     input: PlannerInput,
-    /// End offset of the last cleanable piece.
+    /// End offset of the last cleanable range.
     end: i64,
-    /// Whether the first uncleanable piece has been reached.
+    /// Once set, further ranges are ignored.
     ended: bool,
     /// Cleanable bytes in sealed files; `active_bytes` counts those in the active file.
     sealed_bytes: u64,
@@ -64,7 +65,7 @@ impl Planner {
         }
     }
 
-    /// Adds the next piece, starting from [`PlannerInput::clean_upto`].
+    /// Adds the next range, starting from [`PlannerInput::clean_upto`].
     pub fn push(&mut self, piece: &Piece) {
         if self.ended || piece.last < self.input.clean_upto {
             return;
@@ -85,8 +86,8 @@ impl Planner {
         }
     }
 
-    /// Adds the next part (a run of pieces). Counting it whole gives an upper bound on the
-    /// cleanable bytes.
+    /// Adds the next part: a run of ranges that the store lists without I/O. Counting it whole
+    /// gives an upper bound on the cleanable bytes.
     pub fn push_part(&mut self, part: &Piece) {
         if self.ended || part.last < self.input.clean_upto || part.base >= self.input.upto {
             return;
@@ -97,22 +98,23 @@ impl Planner {
             self.active_bytes = self.active_bytes.saturating_add(part.bytes);
             self.active_timestamp.get_or_insert(part.max_timestamp);
         }
-        // Stop at a part with a piece within `min.compaction.lag.ms`, unless that may be clean.
+        // Stop at a part with a record newer than `min.compaction.lag.ms`, unless that record may
+        // be in the clean section.
         let young = self.input.now_ms.saturating_sub(part.max_timestamp) < self.rules.min_lag_ms;
         self.ended = self.rules.min_lag_ms > 0 && young && part.base >= self.input.clean_upto;
     }
 
-    /// Sets the timestamp of the first dirty piece.
+    /// Sets the timestamp of the first dirty range.
     pub fn begins(&mut self, first_time: i64) {
         self.first_timestamp = Some(first_time);
     }
 
-    /// Sets the timestamp of the first piece in the active file.
+    /// Sets the timestamp of the first range in the active file.
     pub fn opens(&mut self, open_time: i64) {
         self.active_timestamp = Some(open_time);
     }
 
-    /// Whether nothing is cleanable, regardless of further pieces.
+    /// Whether nothing is cleanable, regardless of further ranges.
     pub fn is_idle(&self) -> bool {
         self.ended && self.sealed_bytes == 0 && self.active_bytes == 0
     }

@@ -1,5 +1,6 @@
-//! Feeds batches to the scans of a compaction pass: first in one shared read of the files where the
-//! logs are interleaved, then log by log.
+//! Reads logs for the first phase of compaction, in which a [`Scan`] finds the newest offset of
+//! each key. Partitions share files, so their logs are first read together, and then each is
+//! finished on its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,6 +85,8 @@ impl Scanner {
             pace.after(read.sum()).await;
         }
         let (bytes, mut scan) = (self.bytes(), self.scan);
+        // `opaque` counts the batches that could not be parsed. They may hold older records of any
+        // key, so tombstones must stay.
         if scan.opaque > 0 {
             let batches = scan.opaque;
             tracing::warn!(%log, batches, "compaction skipped unreadable batches");
@@ -106,6 +109,7 @@ pub(super) async fn read_together(all: &mut [(Arc<Partition>, Scanner)]) {
         return;
     };
     let from: Vec<_> = all.iter().map(|(one, it)| (one.id, it.next)).collect();
+    // Reads only the files that these logs largely fill.
     let Some(mut chunks) = first.deps.store.read_dense(&from) else {
         return;
     };

@@ -6,7 +6,8 @@ const LZ4: &[u8] = &[0x04, 0x22, 0x4d, 0x18];
 const LZ4_INDEPENDENT: u8 = 0x20;
 const ZSTD: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
 
-/// Whether `records` start as `codec` requires. Raw snappy has no magic bytes, so it always passes.
+/// Whether `records` start as `codec` requires (1 is gzip, 3 is lz4, 4 is zstd). Raw snappy has no
+/// magic bytes, so it always passes.
 pub(super) fn matches_codec(codec: u8, records: &[u8]) -> bool {
     match codec {
         1 => records.starts_with(GZIP),
