@@ -1,4 +1,5 @@
-//! Deliberate bugs that prove that the simulation's checks can fail. Without the cargo feature
+//! Deliberate bugs for mutation testing. A test *plants* (enables) one, and expects the simulation
+//! to detect it. Each description below is the buggy behavior. Without the cargo feature
 //! `planted-faults`, every check is a constant `false` and the faulty code is compiled out.
 
 /// One deliberate fault. Each names the rule that it breaks.
@@ -8,7 +9,7 @@ pub enum Fault {
     WindowBeforeCommit,
     /// A duplicate of a queued batch is acknowledged before that batch is durable.
     DuplicateEarly,
-    /// The shard's ownership is not checked after the fdatasync.
+    /// The journal writer does not check after its fdatasync that it still owns the journal.
     NoClaimCheck,
     /// A takeover removes the temporary files of earlier owners only once instead of twice.
     NoSecondSweep,
@@ -27,7 +28,7 @@ pub enum Fault {
     BlockBeforeDurable,
     /// An offset commit is acknowledged before the group's file is replaced.
     OffsetBeforeDurable,
-    /// The file of a group is not read when its slot is taken over.
+    /// A new group coordinator does not read a group's file.
     OffsetsNotRead,
     /// A partition does not replay its log when it is opened.
     WindowNotReplayed,
@@ -35,7 +36,7 @@ pub enum Fault {
     RejoinWithoutAbort,
     /// The first batch of a transaction on a partition is not verified.
     NotVerified,
-    /// A transaction state change is acknowledged before the slot's file is replaced.
+    /// A transaction state change is acknowledged before it is durable.
     PrepareBeforeDurable,
     /// A marker is appended even if the partition has already ended that transaction.
     MarkerRepeated,
@@ -47,11 +48,11 @@ pub enum Fault {
     StagedInMemory,
     /// A fence rejects the marker that ends the fenced session's open transaction.
     FenceJudgesMarkers,
-    /// A pending marker whose queue entry is missing counts as written.
+    /// A marker for another broker counts as written if the file that requests it is missing.
     OwedDropped,
     /// An ID's next transaction begins before other brokers have written the last one's markers.
     GateLeftOut,
-    /// Inspection shows a slot that has not been loaded yet as empty.
+    /// Inspection shows coordinator state that has not been loaded yet as empty.
     UnreadShown,
     /// Inspection shows a transaction as complete while markers are pending on other brokers.
     OwedNotShown,

@@ -44,7 +44,7 @@ impl fmt::Display for LogId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LeaderEpoch(pub u32);
 
-/// A shard of the embedded store: one journal directory, owned by one broker at a time.
+/// A set of partition logs that are written together, and owned by one broker at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ShardId(pub u32);
 
@@ -73,18 +73,20 @@ impl Sequence {
     }
 }
 
-/// The epoch of an area's owner, which fences all lower epochs. It is totally ordered, and written
-/// as `<assignment>.<instance>` in file names.
+/// The fencing token of a broker that owns a shard or a set of shared files. It fences all lower
+/// epochs, and is unrelated to producer epochs. It is totally ordered, and written as
+/// `<assignment>.<instance>` in file names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct OwnerEpoch {
-    /// The epoch from the assignment; 0 in broker and controller areas.
+    /// The epoch that the controller assigned; 0 for a broker's own files and the controller's.
     pub assignment: u32,
-    /// The instance number of the owner; in broker and controller areas the claim number itself.
+    /// The owner's instance number, which grows with each restart. For a broker's own files and the
+    /// controller's, a counter of takeovers.
     pub instance: u64,
 }
 
 impl OwnerEpoch {
-    /// An epoch that is a single increasing number, as in broker and controller areas.
+    /// An epoch that is only a counter, as for a broker's own files and the controller's.
     pub fn single(number: u64) -> Self {
         Self {
             assignment: 0,
@@ -92,7 +94,7 @@ impl OwnerEpoch {
         }
     }
 
-    /// The epoch as written in the file names of broker and controller areas.
+    /// A [`Self::single`] epoch as written in file names.
     pub fn single_name(self) -> String {
         self.instance.to_string()
     }

@@ -13,7 +13,7 @@
 //!
 //! # Internals
 //!
-//! | folder | holds |
+//! | folder | contents |
 //! |---|---|
 //! | `record` | the v2 record batch: [`batch`], `records`, `compression`, `control` |
 //! | [`store`] | the log store trait, and `offline` access to a stopped store |

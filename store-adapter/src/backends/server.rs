@@ -1,4 +1,5 @@
-//! The servers that a store URL can name.
+//! Builds the PostgreSQL or S3 store that a store URL names, so that callers need no feature
+//! checks.
 
 use std::fmt;
 

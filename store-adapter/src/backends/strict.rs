@@ -193,6 +193,7 @@ impl Writer {
     async fn execute(&mut self, queued: Queued) {
         let memory = &self.shared.memory;
         match queued.command {
+            // An atomic write from `submit`.
             Command::Group(ops, reply) => {
                 let outcome = self.write(queued.number, ops).await;
                 respond(reply, outcome);
@@ -330,6 +331,7 @@ impl LogStore for StrictStore {
         self.shared.memory.read(id, from, max_bytes, upto)
     }
 
+    /// The read path of Fetch.
     fn pass_on(&self, id: LogId, wanted: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {
         fetch_by_reading(self, id, wanted)
     }
@@ -343,10 +345,12 @@ impl LogStore for StrictStore {
         self.shared.memory.find_time(id, from, timestamp_ms)
     }
 
+    /// The offset range and size of each batch.
     fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
         self.shared.memory.pieces(id, from, min_bytes)
     }
 
+    /// Like `pieces`, but to the end of the log.
     fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
         self.shared.memory.parts(id, from)
     }
@@ -355,6 +359,7 @@ impl LogStore for StrictStore {
         self.shared.memory.size(id)
     }
 
+    /// The offset below which the log can be compacted.
     fn settled(&self, id: LogId) -> Option<i64> {
         self.shared.memory.settled(id)
     }

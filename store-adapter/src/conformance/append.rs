@@ -1,4 +1,5 @@
-//! Test cases for appends: exact bytes, ordering, atomicity and group commit.
+//! Store conformance cases for appends: exact bytes, ordering, atomicity and group commit. A `fill`
+//! byte seeds a sample batch's content, and so identifies it.
 
 use super::Harness;
 use super::fixture::{EPOCH, SHARD, World, append, batch, batch_of, first, log};

@@ -1,4 +1,5 @@
-//! Test cases for durability across a clean shutdown, a kill and a power cut.
+//! Store conformance cases for durability across a clean shutdown, a kill and a power cut. `fill`
+//! appends one sample batch per number of a range, and `assert_fills` expects those batches.
 
 use super::Harness;
 use super::fixture::{World, batch, first, log};

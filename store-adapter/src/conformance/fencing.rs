@@ -1,4 +1,5 @@
-//! Test cases for fencing by leader epochs and shard owner epochs.
+//! Store conformance cases for fencing. A leader epoch fences the writers of one log. An owner
+//! epoch fences the brokers that owned a whole shard, a set of logs, before.
 
 use super::Harness;
 use super::fixture::{EPOCH, SHARD, World, append, batch, first, log};

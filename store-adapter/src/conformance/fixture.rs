@@ -1,4 +1,4 @@
-//! Helpers that the test cases share: sample batches, log IDs and shorthands for store calls.
+//! Helpers of the store conformance suite: sample batches, log IDs and shorthands for store calls.
 
 use std::sync::Arc;
 
@@ -17,6 +17,8 @@ use crate::store::{Append, Bounds, Commit, LogStore, Op, StoreError, StoredBatch
 pub fn batch_of(records: u16, bytes: usize, timestamp_ms: i64, fill: u8) -> Batch {
     let body = bytes.checked_sub(HEADER_LEN).expect("a whole header");
     let mut out = BytesMut::with_capacity(bytes);
+    // The v2 header: base offset, length, leader epoch, magic, CRC, attributes, last offset delta,
+    // base and max timestamp, producer ID, producer epoch, base sequence and record count.
     out.put_i64(0);
     out.put_i32(i32::try_from(bytes - 12).unwrap());
     out.put_i32(-1);
@@ -48,7 +50,7 @@ pub fn batch(fill: u8) -> Batch {
     batch_of(1, 100, i64::from(fill), fill)
 }
 
-/// One broker with shard 0 open, and shorthands for calls to its store.
+/// One broker that owns shard 0, a set of logs, and shorthands for calls to its store.
 #[derive(Debug)]
 pub struct World<'a> {
     /// The harness.
@@ -79,7 +81,7 @@ pub(super) fn first() -> LogId {
 pub(super) const EPOCH: LeaderEpoch = LeaderEpoch(1);
 
 impl<'a> World<'a> {
-    /// A new broker that opened shard 0 as instance `instance`.
+    /// A new broker that has opened shard 0, and so fenced those with a lower `instance`.
     pub async fn open(harness: &'a dyn Harness, instance: u64) -> Self {
         let store = harness.broker();
         let owner = OwnerEpoch {

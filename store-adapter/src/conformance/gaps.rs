@@ -32,6 +32,7 @@ fn time_of(offset: i64) -> i64 {
 struct KeepEveryNth(i64);
 
 impl CompactionFilter for KeepEveryNth {
+    /// Returns how much of `batch` to keep.
     fn sift(&self, batch: &StoredBatch) -> Retained {
         let header = BatchHeader::read(&batch.bytes).unwrap();
         let offsets = header.base_offset..=header.last_offset();
@@ -142,7 +143,7 @@ impl<'a> CompactedLog<'a> {
         assert_eq!(self.world.bounds(first()), bounds);
         let watch = self.world.store.watch(first()).unwrap();
         assert_eq!(*watch.borrow(), bounds);
-        // The last batch of a compacted part may remain as an empty batch.
+        // A store compacts in steps, and the last batch of each may remain as an empty batch.
         let found = self.world.read_all(first(), self.start).await;
         let with_records = found
             .iter()
@@ -174,6 +175,8 @@ impl<'a> CompactedLog<'a> {
                 let read = store.read_within(first(), from, limit, i64::MAX).await;
                 let count = count_within_limit(&found[at..], limit);
                 assert_same(&read.unwrap(), &found[at..at + count]);
+                // `pass_on` is the read path of Fetch. Without `within`, it returns at least one
+                // batch.
                 let wanted = ReadParams {
                     from,
                     max_bytes: limit,
@@ -212,7 +215,7 @@ impl<'a> CompactedLog<'a> {
         }
     }
 
-    /// Pieces are contiguous, and each ends at a batch's last offset.
+    /// Batch ranges are contiguous, and each ends at a batch's last offset.
     async fn check_pieces(&self, found: &[StoredBatch]) {
         let Bounds { start, end } = self.world.bounds(first());
         for from in start..=end {
@@ -261,6 +264,7 @@ fn keep_every(every: i64, epoch: LeaderEpoch) -> Rewrite {
         log: first(),
         epoch,
         upto: UPTO,
+        // Roll the active file first. `sieve` is the filter.
         seal: true,
         sieve: Arc::new(KeepEveryNth(every)),
         bytes_per_second: None,
@@ -288,12 +292,13 @@ fn count_within_limit(batches: &[StoredBatch], limit: usize) -> usize {
 }
 
 /// Compacts a log to every third record, then to every ninetieth. A read from any offset returns
-/// that record or the next remaining one, and timestamps, pieces and bounds match the remaining
-/// batches. The result survives reopening, a kill and a power cut. The log can then be trimmed into
-/// a gap and appended to.
+/// that record or the next remaining one, and timestamps, batch ranges and bounds match the
+/// remaining batches. The result survives reopening, a kill and a power cut. The log can then be
+/// trimmed into a gap and appended to.
 pub async fn gaps(harness: &dyn Harness) {
     let mut log = CompactedLog::filled(harness).await;
     let older = keep_every(3, LeaderEpoch(EPOCH.0 - 1));
+    // `settled`, the compactable offset, is `None` if the store does not support compaction.
     if log.world.store.settled(first()).is_none() {
         let rejected = log.world.store.rewrite(older).await;
         assert!(matches!(rejected, Err(StoreError::Unsupported(_))));

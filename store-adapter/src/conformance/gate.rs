@@ -1,5 +1,6 @@
-//! A fault-injecting volume wrapper. It simulates a killed process, fails chosen file operations,
-//! and counts the syncs of *data files*: journal files and sled's `db`.
+//! A fault-injecting wrapper of the file system ([`Volume`]) for store tests. Operations pass
+//! through a gate that can simulate a killed process or fail a chosen operation. It also counts the
+//! syncs of *data files*: journal files and sled's `db`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,7 +15,7 @@ use crate::volume::{
     DirEntry, FileRange, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath,
 };
 
-/// One broker's view of a volume. After [`GateVolume::shut`], every new operation hangs forever.
+/// One broker's view of a volume. After [`GateVolume::kill`], every new operation hangs forever.
 #[derive(Debug, Clone)]
 pub struct GateVolume {
     inner: Arc<dyn Volume>,
@@ -47,7 +48,7 @@ struct ScheduledFault {
 enum Outcome {
     /// The operation fails; if `after_apply`, only after it was applied.
     Fail { fault: StepFault, after_apply: bool },
-    /// This operation and all later ones block until [`GateVolume::end`].
+    /// This operation and all later ones block until [`GateVolume::fail_stopped`].
     Stop,
 }
 

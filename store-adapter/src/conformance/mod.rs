@@ -38,7 +38,7 @@ pub trait Harness: Send + Sync + Debug {
     /// The environment that the stores run in.
     fn env(&self) -> Env;
 
-    /// A new broker's handle on the same storage, with no shard open.
+    /// A new broker's handle on the same storage. It owns no logs yet.
     fn broker(&self) -> Arc<dyn LogStore>;
 
     /// Simulates `kill -9` of a broker: it does no more I/O, but the page cache survives. Returns

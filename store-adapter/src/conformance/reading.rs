@@ -74,7 +74,8 @@ pub async fn limit_within(harness: &dyn Harness) {
         }
         let found = store.read_within(first(), from, limit, i64::MAX).await;
         assert_eq!(found.unwrap().len(), count, "{from} {limit}");
-        // `pass_on` obeys the same limits, whether or not the batches were read recently.
+        // `pass_on`, the read path of Fetch, obeys the same limits, whether or not the batches were
+        // read recently.
         for (within, least) in [(true, 0), (false, 1), (true, 0), (false, 1)] {
             let wanted = ReadParams {
                 from,

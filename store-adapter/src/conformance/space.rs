@@ -1,4 +1,5 @@
-//! Test cases for trims, deletion, log sizes and shard isolation.
+//! Store conformance cases for trims (advancing the log start offset), deletion, log sizes, and the
+//! isolation of shards, the sets of logs that brokers own.
 
 use super::Harness;
 use super::fixture::{EPOCH, SHARD, World, append, batch, batch_of, first, log};
@@ -91,8 +92,8 @@ pub async fn shards_are_apart(harness: &dyn Harness) {
     assert_eq!((list.len(), list[0].shard), (1, SHARD));
 }
 
-/// Pieces cover the log contiguously from the requested offset, with the right sizes and
-/// timestamps. A trim reduces the log's size.
+/// The batch ranges that `pieces` lists cover the log contiguously from the requested offset, with
+/// the right sizes and timestamps. A trim reduces the log's size.
 pub async fn pieces_and_sizes(harness: &dyn Harness) {
     let mut world = World::with_log(harness).await;
     assert_eq!(world.store.pieces(first(), 0, 1).await, Ok(Vec::new()));
@@ -136,7 +137,8 @@ pub async fn pieces_and_sizes(harness: &dyn Harness) {
     assert_eq!(out, Err(StoreError::OutOfRange { start: 30, end: 60 }));
 }
 
-/// Asserts that `parts` cover the range and bytes of `pieces`. The first part may begin earlier.
+/// Asserts that the coarser `parts` cover the offsets and bytes of `ranges`. The first part may
+/// begin earlier.
 fn assert_parts(parts: &[Piece], pieces: &[Piece]) {
     let ends = |all: &[Piece]| (all[0].base, all[all.len() - 1].last);
     assert!(ends(parts).0 <= ends(pieces).0, "{parts:?}");
@@ -186,7 +188,8 @@ pub async fn space_is_given_back(harness: &dyn Harness) {
     }
 }
 
-/// The log's full size: its reported size plus the pieces before the offset where that begins.
+/// The log's full size: its reported size plus the batch ranges before the offset where that
+/// begins.
 async fn size_of(world: &World<'_>) -> u64 {
     let size = world.store.size(first()).unwrap();
     let start = world.store.bounds(first()).unwrap().start;

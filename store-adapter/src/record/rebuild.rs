@@ -67,6 +67,8 @@ pub fn rebuild(
 ) -> Result<Rebuilt, RebuildError> {
     let header = BatchHeader::read(batch)?;
     let records = decompress(&header, &batch.slice(HEADER_LEN..), DECOMPRESSED_MAX)?;
+    // As in Kafka, the delete horizon replaces the base timestamp, so the records' deltas must
+    // shift.
     let base_timestamp = horizon.unwrap_or(header.base_timestamp);
     let earlier = header.base_timestamp.wrapping_sub(base_timestamp);
     let mut out = BytesMut::with_capacity(records.len());

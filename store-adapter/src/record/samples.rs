@@ -65,6 +65,7 @@ pub(crate) fn batch(count: i32) -> Batch {
     Batch::assemble(header(count), &records)
 }
 
+/// A record for the `kafka_protocol` crate, the independent implementation that tests compare with.
 pub(crate) fn oracle_record(offset: i64) -> kr::Record {
     kr::Record {
         transactional: false,

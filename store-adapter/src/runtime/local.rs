@@ -1,5 +1,6 @@
-//! The identity of this host and process, and the ID of the cluster that the local data directory
-//! belongs to. These files are local, so they do not go through the volume.
+//! The identity of this host and process, used to detect a broker that was started twice, and the
+//! ID of the cluster that the local data directory belongs to. These files are local, so they do
+//! not go through the volume, the directory tree that brokers share.
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};

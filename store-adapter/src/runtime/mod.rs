@@ -1,9 +1,9 @@
 //! Traits for time, randomness and tasks, which let the production services run unchanged in a
 //! deterministic, single-threaded simulation.
 //!
-//! Use [`Runtime::spawn`] for async work, and [`Runtime::spawn_io`] for tasks that await
-//! [`crate::volume::Volume`] futures. The real volume blocks the polling thread, so in production
-//! each I/O task has its own OS thread. In the simulation, all tasks share one executor.
+//! Use [`Runtime::spawn`] for async work, and [`Runtime::spawn_io`] for tasks that do file I/O
+//! through [`crate::volume::Volume`]. Its futures block the polling thread, so in production each
+//! I/O task has its own OS thread. In the simulation, all tasks share one executor.
 
 pub mod local;
 mod log_limiter;

@@ -1,4 +1,4 @@
-//! The real clock, threads and tasks.
+//! The production clock, tasks and randomness, on tokio. The simulation substitutes its own.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -7,7 +7,7 @@ use ::tokio::sync::oneshot;
 
 use super::{BoxFuture, Clock, Random, Runtime};
 
-/// Real time, tokio tasks, and one OS thread per io task.
+/// Real time, tokio tasks, and one OS thread per I/O task, because file operations block.
 #[derive(Debug)]
 pub struct TokioRuntime {
     handle: Handle,

@@ -1,4 +1,5 @@
-//! The future that [`super::LogStore::submit`] returns.
+//! The future that [`super::LogStore::submit`] returns. It lets a caller queue a write under a
+//! lock, and await the outcome after releasing it.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -8,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::StoreError;
 
-/// Resolves when a queued group of operations has committed or failed.
+/// Resolves when a queued write has committed or failed. Dropping it does not cancel the write.
 #[derive(Debug)]
 pub struct Commit {
     outcome: oneshot::Receiver<Result<(), StoreError>>,
@@ -34,7 +35,7 @@ impl Future for Commit {
     type Output = Result<(), StoreError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        // If the store dropped the sender, it may still have written the group.
+        // If the store dropped the sender, it may still have applied the write.
         Pin::new(&mut self.outcome)
             .poll(cx)
             .map(|outcome| outcome.unwrap_or(Err(StoreError::Uncertain { fenced: false })))

@@ -1,19 +1,18 @@
-//! The [`LogStore`] trait and the types that all stores share; the stores are in `backends`. The
-//! only write primitive is a *group*: a fenced, ordered, atomic list of appends and trims.
+//! [`LogStore`], the trait for partition logs, and its types; the stores are in `backends`. A
+//! *write* is a fenced, ordered, atomic list of appends and trims. A *shard* is a set of logs that
+//! one broker owns at a time.
 //!
 //! Every adapter gives these guarantees, and the conformance suite tests each one:
-//! 1. A [`Commit`] resolves to `Ok` only when its group is durable, as defined by
-//!    [`Caps::durability`].
-//! 2. A group is atomic within [`Caps::atomic`]. A group that exceeds this scope is rejected with
+//! 1. A [`Commit`] resolves to `Ok` only when its write is durable; see [`Caps::durability`].
+//! 2. A write is atomic within [`Caps::atomic`]. A write that exceeds this scope is rejected with
 //!    [`StoreError::Unsupported`], never split.
-//! 3. A log's groups commit in the order of `submit`. If one fails, the later queued groups of that
+//! 3. A log's writes commit in the order of `submit`. If one fails, the later queued writes of that
 //!    log fail too, so the log has no gaps (`INV-P3`).
-//! 4. Nothing is visible to [`LogStore::read`], [`LogStore::bounds`] or [`LogStore::watch`] before
-//!    it is committed.
+//! 4. [`LogStore::read`], [`LogStore::bounds`] and [`LogStore::watch`] show only committed data.
 //! 5. An append with a stale leader epoch or a wrong `expect_end` changes nothing.
 //! 6. A trim is durable before `Ok`; reads below it then fail with [`StoreError::OutOfRange`].
 //! 7. Bytes read are exactly the bytes appended.
-//! 8. Dropping a [`Commit`] does not cancel its group.
+//! 8. Dropping a [`Commit`] does not cancel its write.
 
 mod commit;
 pub mod offline;
@@ -56,7 +55,7 @@ pub enum StoreError {
     /// `expect_end` was not the log end offset. Nothing was applied.
     #[error("the append does not start at the log end offset {end}")]
     EndMismatch {
-        /// The log's end offset, queued groups included.
+        /// The log's end offset, queued writes included.
         end: i64,
     },
     /// No such log.
@@ -110,7 +109,7 @@ pub enum StoreError {
     Unsupported(&'static str),
 }
 
-/// The widest scope within which a group of operations is atomic.
+/// The widest scope within which a write is atomic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AtomicScope {
     /// One log.
@@ -139,7 +138,7 @@ pub enum Durability {
 /// A store's capabilities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Caps {
-    /// Atomicity of a group.
+    /// Atomicity of a write.
     pub atomic: AtomicScope,
     /// Largest batch in bytes.
     pub max_append: usize,
@@ -160,7 +159,7 @@ pub struct Append {
     pub log: LogId,
     /// The leader epoch with which the caller acquired the log.
     pub epoch: LeaderEpoch,
-    /// The log end offset that the caller expects, including its own queued groups.
+    /// The log end offset that the caller expects, including its own queued writes.
     pub expect_end: i64,
     /// The append time, in ms since the Unix epoch; stored with the batch.
     pub append_ms: i64,
@@ -168,7 +167,7 @@ pub struct Append {
     pub batch: StampedBatch,
 }
 
-/// One operation of a group.
+/// One operation of a write.
 #[derive(Debug, Clone)]
 pub enum Op {
     /// Appends a batch.
@@ -216,7 +215,7 @@ pub struct LogInfo {
     pub bounds: Bounds,
 }
 
-/// A log's durable state at `acquire`, after every group of older epochs committed or failed.
+/// A log's durable state at `acquire`, after every write of older epochs committed or failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogState {
     /// Start and durable end.
@@ -337,7 +336,7 @@ pub struct Piece {
 pub struct ShardInfo {
     /// The shard.
     pub shard: ShardId,
-    /// Logs that cannot be served, each with the reason. The other logs are available.
+    /// Corrupt logs, each with the reason. The other logs are available.
     pub damaged: Vec<(LogId, StoreError)>,
     /// The bytes of an unacknowledged, torn write that recovery dropped from the tail.
     pub dropped_tail_bytes: u64,
@@ -349,8 +348,8 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     /// This store's capabilities.
     fn caps(&self) -> Caps;
 
-    /// Prepares a store outside the volume, before any shard is opened. Fails if the store belongs
-    /// to another cluster, has a newer format or cannot give the guarantees.
+    /// Prepares a store on a server, before any shard is opened. Fails if the store belongs to
+    /// another cluster, has a newer format or cannot give the guarantees.
     fn attach<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, ()> {
         let _ = cluster_id;
         Box::pin(std::future::ready(Ok(())))
@@ -360,7 +359,7 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     /// durable. Fails with [`StoreError::Fenced`] if a higher owner epoch has claimed it.
     fn open_shard(&self, shard: ShardId, owner: OwnerEpoch) -> StoreFuture<'_, ShardInfo>;
 
-    /// Commits a shard's queued groups and releases it, because another broker is taking it over.
+    /// Commits a shard's queued writes and releases it, because another broker is taking it over.
     /// It may be reopened later. The default keeps the shard open, which is safe: the new owner's
     /// claim fences it.
     fn close_shard(&self, shard: ShardId) -> StoreFuture<'_, ()> {
@@ -384,14 +383,13 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     fn list(&self) -> StoreFuture<'_, Vec<LogInfo>>;
 
     /// Durably acquires the log for appends with `epoch`. Lower epochs are rejected afterwards; an
-    /// equal one is idempotent. Waits until every queued group of the log has committed or failed.
+    /// equal one is idempotent. Waits until every queued write of the log has committed or failed.
     fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState>;
 
-    /// Queues a group. The order of calls is the order in the log. Never blocks.
+    /// Queues a write. The order of calls is the order in the log. Never blocks.
     fn submit(&self, ops: Vec<Op>) -> Commit;
 
-    /// Like [`LogStore::read`], but if the first batch exceeds `max_bytes`, returns no batches and
-    /// does not read it.
+    /// Like [`LogStore::read`], but reads nothing if the first batch exceeds `max_bytes`.
     fn read_within(
         &self,
         id: LogId,
@@ -425,8 +423,8 @@ pub trait LogStore: Send + Sync + Debug + 'static {
         None
     }
 
-    /// Like [`LogStore::read`] or [`LogStore::read_within`], for a caller that only forwards the
-    /// batches. The store may return a batch's file location instead of its bytes.
+    /// The read path of Fetch: like [`LogStore::read`] or [`LogStore::read_within`], but the store
+    /// may return a batch's file location instead of its bytes, for zero-copy sending.
     fn pass_on(&self, id: LogId, params: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {
         read_into_memory(self, id, params)
     }
@@ -441,16 +439,16 @@ pub trait LogStore: Send + Sync + Debug + 'static {
         timestamp_ms: i64,
     ) -> StoreFuture<'_, Option<StoredBatch>>;
 
-    /// Lists the log's pieces in order, from the one containing `from`, until they total
+    /// Lists the log's batch ranges in order, from the one containing `from`, until they total
     /// `min_bytes` or the log ends. Empty if `from` is the log end offset.
     ///
     /// # Errors
     /// The same as [`LogStore::read`].
     fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>>;
 
-    /// Lists the log's parts from `from` on, in order and without I/O. A part covers one or more
-    /// pieces, and is returned whole even if it begins before `from`. `None` if the log is not open
-    /// here, or the store does not track parts.
+    /// Lists the log's *parts*, coarse ranges that are known without I/O, in order from `from` on.
+    /// Each covers one or more ranges of [`LogStore::pieces`], and may begin before `from`. `None`
+    /// if the log is not open here, or the store does not track parts.
     fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
         let _ = (id, from);
         None
@@ -459,7 +457,7 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     /// The log's size, as far as it is known without I/O. `None` if the log is not open here.
     fn size(&self, id: LogId) -> Option<Size>;
 
-    /// The offset after the last batch that [`LogStore::rewrite`] can change without sealing first.
+    /// The offset below which [`LogStore::rewrite`] can compact without rolling the active file.
     /// Needs no I/O. `None` if the log is not open here, or the store does not support compaction.
     fn settled(&self, id: LogId) -> Option<i64> {
         let _ = id;

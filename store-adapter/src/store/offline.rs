@@ -1,5 +1,6 @@
-//! Read-only access to the shards on a volume, in either layout, for inspecting a store while no
-//! broker is running.
+//! Read-only access to the store in a data directory (`volume`), for tools that inspect it while no
+//! broker is running. Each *shard*, a set of logs, is stored in journal files or in a sled
+//! database; this module hides the difference.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! A shared map of a store's logs, for lookups that do not go through the shard writers.
+//! A shared map of a store's logs, so that readers find a log without waiting for a writer task.
+//! Logs are grouped into shards, which a broker opens and closes as a whole.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

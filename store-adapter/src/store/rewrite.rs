@@ -1,4 +1,5 @@
-//! Log compaction: the filter, parameters and result of [`super::LogStore::rewrite`].
+//! Log compaction: the filter, parameters and result of [`super::LogStore::rewrite`]. The broker's
+//! filter decides which records survive, so a store needs no knowledge of keys or transactions.
 
 use std::fmt::Debug;
 use std::num::NonZeroU64;
@@ -23,23 +24,23 @@ pub enum Retained {
 /// The compaction filter for one log. Its result must depend only on the batch, because a store may
 /// filter a batch twice, and batches in any order.
 pub trait CompactionFilter: Send + Sync + Debug + 'static {
-    /// Returns the part of `batch` to keep.
+    /// Applies the filter: returns how much of `batch` to keep.
     fn sift(&self, batch: &StoredBatch) -> Retained;
 
-    /// Like [`Self::sift`], for a batch after a part of the log that was skipped. It must keep any
-    /// record that hides a record in the skipped part.
+    /// Like [`Self::sift`], for a batch after corrupt data that was left unfiltered. It must keep
+    /// any record, such as a tombstone, that hides a record in that data.
     fn sift_behind_unsifted(&self, _batch: &StoredBatch) -> Retained {
         Retained::Whole
     }
 
-    /// Whether the compaction should continue. The store checks this before it replaces each part,
-    /// and stops on `false`.
+    /// Whether the compaction should continue. The store checks this before it replaces each
+    /// section of the log, and stops on `false`.
     fn stands(&self) -> bool {
         true
     }
 }
 
-/// A request to compact the sealed batches of a log.
+/// A request to compact a log.
 #[derive(Debug, Clone)]
 pub struct Rewrite {
     /// The log.
@@ -48,7 +49,7 @@ pub struct Rewrite {
     pub epoch: LeaderEpoch,
     /// Batches that end at or after this offset are not changed.
     pub upto: i64,
-    /// Whether to seal the active file first, so that everything below `upto` can be compacted.
+    /// Whether to roll the active file first, so that everything below `upto` can be compacted.
     pub seal: bool,
     /// The compaction filter.
     pub sieve: Arc<dyn CompactionFilter>,
@@ -61,7 +62,7 @@ pub struct Rewrite {
 pub struct Rewritten {
     /// Every batch below this offset was filtered or skipped.
     pub upto: i64,
-    /// The offset after the last part that was skipped and left unchanged because it is corrupt.
+    /// The offset after the last data that was left unfiltered because it is corrupt.
     pub unsifted_upto: Option<i64>,
     /// The size of the filtered batches before compaction.
     pub bytes_before: u64,

@@ -1,10 +1,12 @@
-//! Validates appends and trims against a log's leader epoch and offsets.
+//! Validates appends and trims (advances of the log start offset) against a log's leader epoch and
+//! offsets. Stores share this code, so that they reject a write with the same error.
 
 use super::{Bounds, Op, StoreError};
 use crate::ids::LeaderEpoch;
 
 impl Op {
-    /// Validates the operation and updates `bounds`. `acquired` is the log's acquired leader epoch.
+    /// Validates the operation and updates `bounds`. `log_epoch` is the log's current leader epoch,
+    /// or `None` if no leader has acquired it.
     pub(crate) fn apply(
         &self,
         acquired: Option<LeaderEpoch>,

@@ -10,6 +10,7 @@ use x509_cert::name::Name;
 use x509_cert::time::Validity;
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
+/// The DER of the version field, `[0] INTEGER 2`. It and the tags below are from RFC 5280.
 const VERSION_3: [u8; 5] = [0xa0, 3, 2, 1, 2];
 const EXTENSIONS: Tag = context(3, true);
 const DNS_NAME: Tag = context(2, false);
@@ -56,6 +57,7 @@ impl<'a> Certificate<'a> {
     pub(super) fn parse(der: &'a [u8]) -> Option<Self> {
         let parts: [AnyRef<'a>; 3] = items(AnyRef::from_der(der).ok()?)?.try_into().ok()?;
         let all = items(parts[0])?;
+        // Version 1 omits the version field, so it starts with the serial number.
         let is_version_1 = all.first()?.tag() == Tag::Integer;
         let (fields, rest) = all[usize::from(!is_version_1)..].split_first_chunk()?;
         let extensions = match rest.iter().find(|it| it.tag() == EXTENSIONS) {
@@ -70,7 +72,7 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// Without its outer tag, as is the subject.
+    /// The issuer's name in DER. Like [`Self::subject`], it lacks the outer tag.
     pub(super) fn issuer(&self) -> &'a [u8] {
         self.fields[2].value()
     }

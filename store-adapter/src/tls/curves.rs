@@ -1,4 +1,5 @@
-//! The signature algorithms: those of ring, and ECDSA with P-521 or SHA-512, which ring lacks.
+//! The TLS signature algorithms: those of the `ring` crate, and ECDSA with P-521 or SHA-512, which
+//! `ring` lacks. Without these, such certificates would be rejected.
 
 use std::sync::LazyLock;
 
@@ -13,7 +14,8 @@ use sha2::{Digest as _, Sha256, Sha384, Sha512};
 
 type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
 
-/// TLS 1.3 uses only the first for its scheme. In TLS 1.2 a scheme does not name a curve.
+/// The algorithms of the scheme `ECDSA_NISTP521_SHA512`. TLS 1.3 uses only the first. In TLS 1.2 a
+/// scheme does not name a curve, so all three apply.
 const WITH_SHA512: Algorithms = &[
     &Ecdsa(ECDSA_P521, ECDSA_SHA512),
     &Ecdsa(ECDSA_P384, ECDSA_SHA512),

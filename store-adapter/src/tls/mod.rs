@@ -31,6 +31,7 @@ pub fn provider_with_suites(names: &[&str]) -> CryptoProvider {
     let mut provider = provider();
     provider.cipher_suites.retain(|suite| {
         let name = suite.suite().as_str().unwrap_or_default();
+        // rustls prefixes TLS 1.3 suites with `TLS13_`, and IANA with `TLS_`.
         names.is_empty() || names.contains(&&*name.replace("TLS13_", "TLS_"))
     });
     provider

@@ -1,4 +1,5 @@
-//! What a trust store admits: only a CA may issue, and any other entry matches only itself.
+//! Validates a TLS peer's certificate against a trust store. Only an entry that is a CA may issue
+//! certificates. Any other entry matches only itself, so its holder cannot impersonate others.
 
 use std::io;
 use std::sync::Arc;
@@ -84,7 +85,8 @@ impl Trust {
         self.entries.iter().filter_map(|it| Certificate::parse(it))
     }
 
-    /// The issuers of the certificates that it admits. Java and Go clients send no other.
+    /// The acceptable issuers, to advertise in the handshake. Java and Go clients send no
+    /// certificate from another issuer.
     pub(super) fn issuers(&self) -> Vec<DistinguishedName> {
         let name = |it: Certificate<'_>| {
             DistinguishedName::in_sequence(if it.is_ca() {
@@ -99,7 +101,8 @@ impl Trust {
         names
     }
 
-    /// Checks that `own` is an entry, or that a CA among the entries issued it through `chain`.
+    /// Checks that `end_entity` is an entry, or that a CA among the entries issued it through
+    /// `chain`.
     pub(super) fn check(
         &self,
         (own, chain): (&CertificateDer<'_>, &[CertificateDer<'_>]),
@@ -111,6 +114,8 @@ impl Trust {
             Peer::Server(host) => (KeyUsage::server_auth(), host),
         };
         let parsed = Certificate::parse(own).ok_or(MALFORMED)?;
+        // webpki rejects X.509 version 1 and ignores the common name, so it gets an equivalent
+        // version 3 certificate if necessary.
         let rewritten = parsed.rewritten(host.is_some());
         let readable = CertificateDer::from(rewritten.as_ref().map_or(&own[..], |it| &it.der[..]));
         if self.has(own) {

@@ -1,4 +1,5 @@
-//! rustls's hooks for the certificates of servers and of clients.
+//! Custom rustls verifiers for server and client certificates. Unlike the built-in ones, they
+//! accept X.509 version 1, and certificates that are themselves in the trust store.
 
 use std::sync::Once;
 

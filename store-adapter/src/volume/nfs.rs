@@ -1,8 +1,9 @@
-//! Keeps a rename atomic on NFS.
+//! A file system wrapper that keeps a rename atomic on NFS.
 //!
 //! If the target's name is open on its host, the Linux client sends two renames: the target to
-//! `.nfsXXXX`, and then the source to the target. A crash in between loses the file. The first one
-//! also needs no ticket, so a former owner's request could remove its successor's file.
+//! `.nfsXXXX`, and then the source to the target. A crash in between loses the file. The first
+//! rename also escapes fencing, which works by unlinking a former owner's source files, so a
+//! delayed request could remove the new owner's file.
 //!
 //! The client tracks names, not files. Before a rename, this layer therefore moves the target's
 //! open handles to a hard link, and waits until the name is out of use.
@@ -106,7 +107,7 @@ impl NfsVolume {
         });
         name.handles.lock().clear();
         for handle in handles {
-            // It is closed after the lock is released.
+            // The old descriptor is closed after the lock is released.
             let _old = std::mem::replace(&mut *handle.0.lock(), moved.clone());
         }
         Ok(())
@@ -118,7 +119,8 @@ impl Volume for NfsVolume {
         Box::pin(async move {
             let name = self.name(to);
             let _replacing = name.opening.write().await;
-            // If `from` is a ticket, this looks like one too, and a takeover removes it.
+            // The alias extends the temporary file's name, so a takeover removes it after a crash
+            // too.
             let alias = from.parent().join(&format!("{}.old", from.file_name()));
             self.move_handles(&name, (to, &alias)).await?;
             let _closed = name.descriptors.write().await;
@@ -192,7 +194,7 @@ impl VolumeFile for Handle {
     fn size(&self) -> VolumeFuture<'_, u64> {
         Box::pin(async move { self.descriptor().file.size().await })
     }
-    /// A range would keep the name open for as long as a client takes to receive it.
+    /// No zero-copy sending: it would keep the name open until the client has received the data.
     fn range(&self, _offset: u64, _len: usize) -> Option<FileRange> {
         None
     }

@@ -1,5 +1,5 @@
-//! A copy-on-write volume for dry runs. Reads fall through to the underlying volume, and all
-//! changes stay in memory.
+//! A copy-on-write view of a data directory ([`Volume`]) for dry runs. Reads fall through to the
+//! underlying volume, and all changes stay in memory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Paths on the volume. They are relative, separated by `/`, and cannot escape the root.
+//! Paths within the volume, the directory tree that brokers share. They are relative, separated by
+//! `/`, and cannot escape the root.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! Disk-full handling: detects a full volume from failed writes, and logs when that state begins
-//! and ends. The same wrapper counts syncs.
+//! Disk-full handling for the data directory ([`Volume`]). A wrapper detects a full disk from
+//! failed writes, and logs when that state begins and ends. It also counts syncs.
 //!
 //! Appends leave a reserve free, but other writers can fill it. Additional space is therefore held
 //! in a *reserve file*, which is released when a deletion needs space and recreated afterwards.

@@ -9,12 +9,14 @@ impl MemoryStore {
     pub(super) fn compact(&self, rewrite: &Rewrite) -> Result<Rewritten, StoreError> {
         let mut shared = self.shared.lock();
         let id = rewrite.log;
+        // Fails unless this handle still owns the log.
         self.log(&shared, id)?;
         let log = shared.logs.get_mut(&id).ok_or(StoreError::NotFound)?;
         if log.epoch != Some(rewrite.epoch) {
             return Err(StoreError::Fenced);
         }
-        // `sieve` is the compaction filter. `stands` is false once the compaction should stop.
+        // `sieve` is the compaction filter: `stands` returns whether to continue, and `sift`
+        // returns how much of a batch to keep.
         if !rewrite.sieve.stands() {
             return Ok(Rewritten::default());
         }

@@ -1,8 +1,9 @@
 //! The `memory:` store: the reference that every other adapter is compared with.
 //!
 //! `submit` applies a write synchronously, so nothing is ever queued. Several handles may share one
-//! store ([`MemoryStore::another_handle`]): they simulate several brokers, and fence one another as
-//! with the journal store. The data is dropped with the last handle.
+//! store ([`MemoryStore::another_handle`]) to simulate several brokers. Logs are grouped into
+//! shards, and opening a shard with a higher owner epoch fences the handle that owned it before.
+//! The data is dropped with the last handle.
 
 mod compaction;
 
@@ -106,6 +107,7 @@ impl MemoryStore {
         Ok(log)
     }
 
+    /// Validates all operations before it applies any, so that the write is atomic.
     fn commit(&self, ops: &[Op]) -> Result<(), StoreError> {
         let mut shared = self.shared.lock();
         let mut staged: BTreeMap<LogId, Staged> = BTreeMap::new();
@@ -202,7 +204,7 @@ impl MemoryStore {
                 break;
             }
             bytes += batch.bytes.len();
-            // With `within`, the limit also applies to the first batch.
+            // A hard limit also applies to the first batch.
             if bytes > max_bytes && (within || !taken.is_empty()) {
                 break;
             }
@@ -380,6 +382,7 @@ impl LogStore for MemoryStore {
         ready(self.pieces_of(id, from, min_bytes))
     }
 
+    /// The ranges that are known without I/O, which in memory is all of them.
     fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
         self.pieces_of(id, from, u64::MAX).ok()
     }
@@ -391,6 +394,7 @@ impl LogStore for MemoryStore {
         Some(Size { bytes, from })
     }
 
+    /// The offset below which the log can be compacted.
     fn settled(&self, id: LogId) -> Option<i64> {
         // There is no active file, so the whole log can be compacted.
         self.bounds(id).map(|bounds| bounds.end)

@@ -8,6 +8,7 @@ use crate::ids::ShardId;
 use crate::remote::{Logs, check_identity, not_found};
 use crate::store::StoreError;
 
+/// The version of `schema.sql`.
 const FORMAT: i32 = 1;
 
 pub(super) async fn attach(
@@ -24,6 +25,7 @@ pub(super) async fn attach(
         .await
         .map_err(store_error)?;
     txn.execute(lock, &[schema]).await.map_err(store_error)?;
+    // Column 0: the schema exists. Column 1: it already holds a store.
     let exists = "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1::text), \
                   EXISTS (SELECT FROM pg_tables WHERE (schemaname, tablename) = ($1, 'format'))";
     let exists = txn
@@ -88,7 +90,7 @@ async fn check_format(
     )
 }
 
-/// Reads the logs of every shard from one snapshot.
+/// Reads the metadata of all logs, grouped by shard, from one snapshot. For read-only tools.
 pub(super) async fn inspect(
     client: &mut Session,
     config: &PostgresConfig,

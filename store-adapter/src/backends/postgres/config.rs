@@ -1,4 +1,4 @@
-//! The URL of a PostgreSQL store.
+//! Parses the URL of a PostgreSQL store into driver, TLS and pool settings.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -41,6 +41,7 @@ pub struct PostgresConfig {
     pub(super) needs_writes: bool,
     pub(super) allows_fsync_off: bool,
     pub(super) pool_size: usize,
+    /// The minimum time between group commits.
     pub(super) interval: Duration,
     /// The URL without its password and parameters.
     location: String,

@@ -1,4 +1,5 @@
-//! Opens sessions: finds the primary among the hosts, applies the settings, and checks both.
+//! Opens PostgreSQL sessions for the pool. It finds the primary among the hosts, applies the
+//! session settings, and rejects a server or pooler that could lose acknowledged writes.
 
 use std::error::Error as _;
 use std::io;
@@ -61,7 +62,8 @@ fn is_retriable(error: &Error) -> bool {
 #[derive(Debug)]
 pub(super) struct Connector {
     pub(super) config: PostgresConfig,
-    /// The sockets are real, so the clock is too. The first use is on the async workers.
+    /// Always the real clock and runtime, because the sockets are real. Lazy, because it must be
+    /// created inside the tokio runtime.
     pub(super) env: LazyLock<Env>,
     /// `false` for tools that only read, which may also use a standby.
     pub(super) is_broker: AtomicBool,
@@ -148,6 +150,7 @@ impl Connector {
         let (config, mut causes, mut can_retry) = (&self.config, Vec::new(), false);
         let is_list = config.hosts.len() > 1;
         let is_strict = config.needs_writes || (is_list && self.is_broker.load(Ordering::SeqCst));
+        // Each attempt is a host, with its index, and the kind of session to require from it.
         let mut attempts: Vec<_> = (config.hosts.iter().enumerate())
             .map(|host| (host, TargetSessionAttrs::ReadWrite))
             .collect();

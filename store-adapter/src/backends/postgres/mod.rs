@@ -1,5 +1,7 @@
-//! The PostgreSQL store: an [`Engine`] that runs each group commit ([`Round`]) as one statement.
-//! `schema.sql` defines the tables, and a view and a function for querying records with SQL.
+//! The PostgreSQL store: an [`Engine`] that runs each [`GroupCommit`] as one statement. A row of
+//! `shards` records which broker has claimed a set of logs, and in `round` the number of its last
+//! commit. `schema.sql` defines the tables, and a view and a function for querying records with
+//! SQL.
 
 mod attach;
 mod config;
@@ -21,7 +23,7 @@ use crate::ids::ShardId;
 use crate::remote::{Claim, Engine, Logs, Round, Row, Span};
 use crate::store::{Piece, StoreError, StoreFuture};
 
-/// Rows that one statement of a sweep deletes, and logs that one sweep visits.
+/// Rows that one statement of [`sweep`] deletes, and logs that one call visits.
 const SWEEP_ROWS: u64 = 500;
 const SWEEP_LOGS: i64 = 20;
 
@@ -44,14 +46,15 @@ impl Postgres {
         &self.pool.connector.config
     }
 
-    /// Selects the rows of a span. The extra columns, `extra_columns`, follow the four that `piece`
-    /// reads.
+    /// Selects a range of one log's batches. `extra_columns` follow the four columns that
+    /// [`batch_range`] reads.
     async fn select(
         &self,
         extra_columns: &str,
         span: Span,
     ) -> Result<Vec<tokio_postgres::Row>, StoreError> {
-        // `octet_length` does not read the value itself.
+        // `octet_length` does not read the value itself. `total = size` matches the first row,
+        // which may exceed the byte limit unless that is a hard limit (`$6`).
         let sql = format!(
             "SELECT first_offset, last_offset, size, max_timestamp{extra_columns} FROM ( \
                  SELECT *, octet_length(bytes)::bigint AS size, \
@@ -73,7 +76,7 @@ impl Postgres {
     }
 }
 
-/// Builds a [`Piece`] from the first four columns of a row.
+/// Builds a [`BatchRange`] from the first four columns of a row.
 fn piece(row: &tokio_postgres::Row) -> Piece {
     Piece {
         base: row.get(0),
@@ -83,6 +86,8 @@ fn piece(row: &tokio_postgres::Row) -> Piece {
     }
 }
 
+/// Garbage collection: deletes some batches of trimmed or deleted logs, then their summaries in
+/// `parts`. Returns whether there may be more.
 async fn sweep(client: &Session, shard: i64) -> Result<bool, tokio_postgres::Error> {
     let due = "SELECT log, CASE WHEN deleted THEN end_offset ELSE start_offset END, deleted \
                FROM logs WHERE shard = $1 AND (deleted OR swept_offset < start_offset) LIMIT $2";
@@ -106,6 +111,7 @@ async fn sweep(client: &Session, shard: i64) -> Result<bool, tokio_postgres::Err
         for sql in [&*rows, &parts, done] {
             let statement = client.prepare_cached(sql).await?;
             let count = client.execute(&statement, &[&shard, &log, &below]).await?;
+            // More batches may remain, so the next call finishes this log.
             if sql == rows && count == SWEEP_ROWS {
                 break;
             }

@@ -13,16 +13,17 @@ use super::connector::Connector;
 use crate::runtime::LogLimiter;
 use crate::store::StoreError;
 
-/// A session is closed after this long without use. Sweeps keep one open.
+/// A session is closed after this long without use. Periodic garbage collection keeps one open.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The delay after a failure to open another session while some are in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Each purpose has its own share of the pool, so that neither reads nor sweeps delay a commit.
+/// Each purpose has its own share of the pool, so that no other work delays a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Write,
     Read,
+    /// Garbage collection of trimmed and deleted logs.
     Sweep,
 }
 

@@ -1,4 +1,6 @@
-//! Claims and group commits. Both lock the shard's row, which serializes them.
+//! The SQL with which a broker takes ownership of (*claims*) a shard, a set of logs, and writes
+//! group commits to it. Both lock the shard's row, so no former owner can commit after a claim. The
+//! row holds the owner's epoch and token, and in `round` the number of the last commit.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -48,6 +50,7 @@ async fn unblock(client: &Session, claim: Claim) -> Result<(), StoreError> {
     Ok(())
 }
 
+/// Returns the number of the shard's last commit, and its logs.
 pub(super) async fn claim(client: &mut Session, claim: Claim) -> Result<(i64, Logs), StoreError> {
     let mut claimed = try_claim(client, claim).await;
     if is_blocked(&claimed) {
@@ -61,6 +64,7 @@ pub(super) async fn claim(client: &mut Session, claim: Claim) -> Result<(i64, Lo
     claimed.map_err(store_error)?.ok_or(StoreError::Fenced)
 }
 
+/// `None` if the shard's owner has a higher epoch.
 async fn try_claim(client: &mut Session, claim: Claim) -> Result<Option<(i64, Logs)>, Error> {
     let [shard, assignment, instance] = claim_params(claim);
     // Insert the row in a separate transaction: `unblock` cannot see an uncommitted row.
@@ -81,6 +85,7 @@ async fn try_claim(client: &mut Session, claim: Claim) -> Result<Option<(i64, Lo
     txn.commit().await.map(|()| Some(claimed))
 }
 
+/// Loads each log's metadata and its `parts`, which summarize consecutive batches.
 pub(super) async fn logs(txn: &Transaction<'_>, shard: i64) -> Result<Logs, Error> {
     let mut parts: BTreeMap<i64, Vec<Piece>> = BTreeMap::new();
     let sql = "SELECT first_offset, last_offset, size, max_timestamp, log FROM parts \
@@ -144,7 +149,8 @@ fn items_by_log<'a, T>(round: &'a Round, items: fn(&Change) -> &Vec<T>) -> Vec<(
     round.changes.iter().flat_map(with_log).collect()
 }
 
-/// The parameters of `round.sql`.
+/// The parameters of the commit statement, `round.sql`: one array per column. A row's `piece` is
+/// its offset range.
 fn parameters(round: &Round) -> Vec<Parameter<'_>> {
     let heads: Vec<&Head> = round.changes.iter().map(|it| &it.head).collect();
     let (parts, rows) = (
@@ -180,6 +186,7 @@ fn parameters(round: &Round) -> Vec<Parameter<'_>> {
         column(&kinds, |it| it.1),
         column(&rows, |it| &it.1.bytes[..]),
     ];
+    // A compaction adds the offsets whose old rows `clear.sql` removes.
     if let Some(keys) = round.changes.iter().find_map(|it| it.cleared.as_ref()) {
         all.extend([
             Box::new(*keys.start()) as Parameter<'_>,
@@ -219,7 +226,9 @@ async fn apply(client: &Session, round: &Round) -> Result<(), StoreError> {
     if applied.map_err(commit_error)? == 1 {
         return Ok(());
     }
-    // An update waits for synchronous replication. A select could see an unreplicated commit.
+    // The statement changed nothing: an earlier attempt succeeded, the shard has a new owner, or
+    // the database was rolled back. Find out with a no-op update, which waits for synchronous
+    // replication. A select could see an unreplicated commit.
     let inspect = "UPDATE shards SET round = round WHERE shard = $1 \
                    RETURNING token, round, (owner_assignment, owner_instance) >= ($2, $3)";
     let [shard, assignment, instance] = claim_params(round.claim);

@@ -1,4 +1,5 @@
-//! Runs calls to the engine on the async workers, with timeouts and metrics.
+//! Runs calls to the storage server's [`Engine`] on the async workers, with timeouts and metrics.
+//! At startup it also retries, so that a broker can wait for a server that is still starting.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::store::registry::Registry;
 use crate::store::{Piece, Requests, StoreError};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long startup retries transient errors: once for attaching, and again for the first claims.
+/// How long startup retries transient errors: once for attaching, and again for opening shards.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(2);
@@ -26,6 +27,7 @@ pub(super) fn no_response() -> StoreError {
     StoreError::Unavailable("the store's server does not respond".to_owned())
 }
 
+/// The total batch size. A row's `piece` holds its offsets and size.
 fn bytes<'a>(rows: impl IntoIterator<Item = &'a Row>) -> u64 {
     rows.into_iter().map(|row| row.piece.bytes).sum()
 }
@@ -64,6 +66,7 @@ impl Core {
     }
 
     /// Makes one call, and returns `Uncertain` if it times out. May be awaited on any thread.
+    /// `name` labels the call's metrics, and `bytes` computes its payload size for them.
     async fn attempt<T: Send + 'static, F>(
         &self,
         (name, bytes): (&'static str, impl FnOnce(&T) -> u64),
@@ -73,6 +76,7 @@ impl Core {
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
         let (clock, call) = (&self.env.clock, call(Arc::clone(&self.engine)));
+        // These calls need no overall timeout if the engine has one for each of its requests.
         let is_unlimited = matches!(name, "attach" | "claim" | "commit" | "sweep")
             && self.engine.limits_requests();
         let (began, timeout) = (clock.monotonic(), clock.sleep(CALL_TIMEOUT));
@@ -166,12 +170,14 @@ impl Core {
         self.call_idempotent(("inspect", |_: &_| 0), call).await
     }
 
+    /// Takes ownership of a shard, a set of logs. Returns its last commit number and its logs.
     pub(super) async fn claim(&self, claim: Claim) -> Result<(i64, Logs), StoreError> {
         let call = move |it: Arc<dyn Engine>| async move { it.claim(claim).await };
         self.retry_during_startup(|| self.call_idempotent(("claim", |_: &_| 0), call))
             .await
     }
 
+    /// Commits, then records the commit's number in the data directory to detect a later rollback.
     pub(super) async fn commit(&self, round: Arc<Round>) -> Result<(), StoreError> {
         let size = bytes(round.changes.iter().flat_map(|it| &it.rows));
         let (shard, number) = (round.claim.shard, round.number);
@@ -185,6 +191,7 @@ impl Core {
         }
     }
 
+    /// Deletes some trimmed or deleted data. Returns whether there may be more.
     pub(super) async fn sweep(&self, shard: ShardId) -> Result<bool, StoreError> {
         self.call_idempotent(
             ("sweep", |_: &_| 0),

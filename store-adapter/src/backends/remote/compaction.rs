@@ -1,5 +1,7 @@
-//! Log compaction. Each step filters a few parts, and replaces their rows in one group commit. The
-//! last row of a step always stays, as an empty batch if necessary, so every offset is covered.
+//! Log compaction for a store on a server, which keeps one batch per row. Each step reads the rows
+//! of a few *parts* (indexed ranges of consecutive rows), filters them, and replaces them in one
+//! commit. The last row of a step always stays, as an empty batch if necessary, so every offset is
+//! covered.
 
 use tokio::sync::oneshot;
 
@@ -11,7 +13,8 @@ use crate::record::rebuild::filler;
 use crate::runtime::Pace;
 use crate::store::{Retained, Rewrite, Rewritten, StoreError};
 
-/// Applies the compaction filter to a non-empty run of consecutive rows.
+/// Applies the compaction filter, `sieve.sift`, to a non-empty run of consecutive rows. Each
+/// remaining row's offset range, `piece`, is extended over the removed rows before it.
 fn filter_rows(
     rewrite: &Rewrite,
     number: i64,
@@ -30,6 +33,7 @@ fn filter_rows(
         bytes_after: 0,
     };
     for old in rows {
+        // `true` verifies the CRC.
         let header = old.header(rewrite.log, true)?;
         let bytes = match rewrite.sieve.sift(&old.clone().into_batch(&header)) {
             Retained::Whole => old.bytes.clone(),
@@ -66,6 +70,7 @@ impl Core {
                 // The log was trimmed concurrently; retry.
                 Err(StoreError::OutOfRange { .. }) => {}
                 Err(error) if report.bytes_before == 0 => return Err(error),
+                // After partial progress, report that instead of the error.
                 Ok(None) | Err(_) => return Ok(report),
             }
         }
@@ -89,6 +94,7 @@ impl Core {
             Vec::new()
         };
         if rows.is_empty() {
+            // Fails if the log was trimmed past `from`, or deleted.
             log.bounds_for(from)?;
             if last < limit {
                 return Err(StoreError::Unavailable(format!(
@@ -108,6 +114,7 @@ impl Core {
         drop(self.env.runtime.spawn_io("store-sift", Box::pin(work)));
         let failed = |_| StoreError::Unavailable("failed to run the compaction".to_owned());
         let (is_changed, replace) = filtered.await.map_err(failed)??;
+        // `stands` returns whether the compaction should continue.
         if !rewrite.sieve.stands() {
             return Ok(None);
         }

@@ -1,8 +1,9 @@
-//! Counts each shard's commits on the volume as well as in the store, to detect that either was
-//! rolled back, for example by a failover or a restore (`INV-S7`). See
-//! `docs/decisions/0028-commits-are-counted-on-the-volume.md`.
+//! Counts commits in the brokers' shared data directory (the volume) as well as on the storage
+//! server, to detect that either was rolled back, for example by a failover or a restore
+//! (`INV-S7`). See `docs/decisions/0028-commits-are-counted-on-the-volume.md`.
 //!
-//! Each owner writes its own file, so a fenced owner cannot lower its successor's count.
+//! There is one count per shard, a set of logs that one broker owns at a time. Each owner writes a
+//! file named after its epoch, so a fenced owner cannot lower its successor's count.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -152,7 +153,8 @@ impl CommitCounts {
     }
 
     /// Copies the count to the file of an owner that the store has fenced. If the cause is an
-    /// outdated volume, later owners would otherwise mistake this one for a release without counts.
+    /// outdated volume, later owners would otherwise mistake this one for an older Fencepost
+    /// version that keeps no count, and skip the upper limit.
     pub(super) async fn carry_forward(&self, claim: Claim) {
         let owned = self.owned();
         let task = async move {
@@ -263,8 +265,8 @@ async fn read(volume: &dyn Volume, path: &VolumePath) -> Result<Option<Count>, S
     })
 }
 
-/// The newest count and the owner that wrote it. The count has no upper limit if a release without
-/// counts has owned the shard since.
+/// The newest count and the owner that wrote it. The count has no upper limit if an older Fencepost
+/// version, which keeps no count, has owned the shard since.
 async fn newest(
     owned: &OwnedFiles,
     shard: ShardId,
@@ -301,7 +303,8 @@ async fn create_and_scan(
     let (file, files) = (file.map_err(failed)?, files(&**volume, claim.shard).await?);
     let found = match newest(owned, claim.shard, &files).await? {
         Some((writer, _)) if writer > claim.owner => return Err(StoreError::Fenced),
-        // A release without counts may have owned the shard in between, too briefly to record it.
+        // An epoch was skipped. A version that keeps no count may have owned the shard in between,
+        // too briefly to record its ownership.
         Some((writer, count)) if claim.owner.assignment - writer.assignment > 1 => Some(Count {
             limit: i64::MAX,
             ..count

@@ -1,4 +1,7 @@
 //! The trait that a storage server implements to back a store, and the types of its methods.
+//!
+//! Logs are grouped into *shards*. One broker at a time owns a shard, and writes to it in numbered
+//! atomic commits. Each record batch is one *row*.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
@@ -16,7 +19,7 @@ use crate::store::{Bounds, Piece, Requests, StoreError, StoreFuture};
 pub struct Claim {
     /// The shard.
     pub shard: ShardId,
-    /// The owner epoch. A claim replaces the stored one unless that has a higher owner epoch.
+    /// The fencing epoch. A claim replaces the stored one unless that has a higher epoch.
     pub owner: OwnerEpoch,
     /// Distinguishes two claims with the same owner epoch.
     pub token: Uuid,
@@ -61,8 +64,8 @@ impl Head {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Row {
-    /// The batch's offsets, including any compaction gap before it. A log's pieces are therefore
-    /// contiguous, and a lost row is detected.
+    /// The batch's offset range, including any compaction gap before it. A log's ranges are
+    /// therefore contiguous, and a lost row is detected.
     pub piece: Piece,
     /// Time of the append, ms since the Unix epoch.
     pub append_ms: i64,
@@ -101,7 +104,7 @@ pub struct Change {
 pub struct Span {
     /// The shard.
     pub shard: ShardId,
-    /// See [`Head::number`].
+    /// See [`LogMetadata::number`].
     pub log: i64,
     /// The keys of the rows.
     pub keys: RangeInclusive<i64>,

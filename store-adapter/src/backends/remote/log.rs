@@ -1,4 +1,6 @@
-//! The in-memory state of a log, which holds only committed data.
+//! The in-memory state of a log that is stored on a server, one batch per row. It holds only
+//! committed data: the metadata, a cache of the newest rows, and a sparse index whose entries,
+//! *parts*, each summarize consecutive rows. A row's key is its last offset.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -23,12 +25,13 @@ struct State {
     head: Head,
     /// The parts that cover the log. The first may begin before the log start offset.
     parts: VecDeque<Piece>,
-    /// The last rows of the log.
+    /// The last rows of the log. A row's `piece` is its offset range and size.
     recent: VecDeque<Row>,
 }
 
 #[derive(Debug)]
 pub(super) struct Log {
+    /// Identifies the log on the server.
     pub(super) number: i64,
     pub(super) shard: Arc<Shard>,
     id: LogId,
@@ -89,6 +92,7 @@ impl Log {
             log: self.number,
             keys,
             max_bytes,
+            // The first row may exceed `max_bytes`.
             within: false,
         }
     }
@@ -123,8 +127,8 @@ impl Log {
         }
     }
 
-    /// The part that contains `from`, and the following parts while `more` returns `true`. `more`
-    /// receives the bytes taken so far and the next part.
+    /// The part that contains `from`, and the following parts while `should_take` returns `true`.
+    /// It receives the bytes taken so far and the next part.
     pub(super) fn parts(&self, from: i64, more: impl Fn(u64, &Piece) -> bool) -> Vec<Piece> {
         let (parts, mut bytes) = (&self.state.lock().parts, 0);
         let rest = parts.range(parts.partition_point(|it| it.last < from)..);
@@ -167,7 +171,7 @@ impl Log {
         Some(taken.cloned().collect())
     }
 
-    /// Applies a committed change.
+    /// Applies a committed change, whose `head` is the log's new metadata.
     pub(super) fn apply(self: &Arc<Self>, change: &Change, cache: &Cache) {
         let mut guard = self.state.lock();
         let (state, bounds) = (&mut *guard, change.head.bounds);
@@ -175,6 +179,7 @@ impl Log {
         if is_append {
             state.recent.extend(change.rows.iter().cloned());
         }
+        // A compaction has replaced the rows at these offsets.
         if let Some(cleared) = &change.cleared {
             state.recent = VecDeque::new();
             state.parts.retain(|it| !cleared.contains(&it.base));
@@ -213,7 +218,7 @@ impl Log {
     }
 }
 
-/// Evicts the oldest recent rows of all logs.
+/// Bounds the cached rows of all logs. It holds their total bytes, and a FIFO eviction queue.
 #[derive(Debug, Default)]
 pub(super) struct Cache(Mutex<(u64, VecDeque<Cached>)>);
 

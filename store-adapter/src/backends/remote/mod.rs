@@ -2,9 +2,10 @@
 //! validation, group commit, retries, caching and compaction. `examples/engine.rs` shows how to
 //! write an engine and test it.
 //!
-//! Each open shard has a `writer` task with at most one numbered group commit ([`Round`]) in
-//! flight, which pure code plans. Memory holds each log's bounds, its newest batches, and its
-//! *parts*: summaries of consecutive rows (`log`).
+//! Logs are grouped into shards. A broker *claims* a shard with an owner epoch, which fences
+//! earlier owners, and runs a `writer` task for it with at most one [`GroupCommit`] in flight.
+//! Memory holds each log's bounds, its newest batches, and its *parts*: summaries of consecutive
+//! rows (`log`).
 
 mod calls;
 mod compaction;
@@ -70,8 +71,8 @@ impl RemoteStore {
         }
     }
 
-    /// Also counts the commits on the brokers' volume. A shard then fails to open if the store or
-    /// the volume was rolled back.
+    /// Also counts the commits in `volume`, the brokers' shared data directory. A shard then fails
+    /// to open if the store or the volume was rolled back.
     pub fn counted_on(self, volume: Arc<dyn Volume>) -> Self {
         (self.core.counts).get_or_init(|| CommitCounts::new(self.core.env.clone(), volume));
         self
@@ -152,7 +153,8 @@ impl RemoteStore {
         Ok(())
     }
 
-    /// Claims a shard. Fails if its commit count on the volume disagrees with the store (`INV-S7`).
+    /// Claims a shard, and returns its last commit number and its logs. Fails if its commit count
+    /// on the volume disagrees with the store (`INV-S7`).
     async fn claim(&self, claim: Claim) -> Result<(i64, Logs), StoreError> {
         let mut claimed = self.core.claim(claim).await;
         let mut cause = None;
@@ -184,7 +186,8 @@ impl RemoteStore {
             self.core.logs.remove_shard(id);
             self.core.engine.release(shard.claim);
             if let Some(counts) = self.core.counts.get() {
-                // On failure, the count keeps the wider limit that a crash would leave.
+                // Records a clean close. A failure is harmless: the count then looks as after a
+                // crash.
                 counts.record(id, None).await.unwrap_or_default();
             }
         }
@@ -295,6 +298,7 @@ impl LogStore for RemoteStore {
         max_bytes: usize,
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
+        // `max_bytes` applies even to the first batch.
         let within = true;
         Box::pin(self.core.read(
             id,
@@ -342,6 +346,7 @@ impl LogStore for RemoteStore {
         Some(self.core.log(id).ok()?.size())
     }
 
+    /// The offset below which the log can be compacted: here, all of it.
     fn settled(&self, id: LogId) -> Option<i64> {
         Some(self.bounds(id)?.end)
     }

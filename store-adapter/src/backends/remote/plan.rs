@@ -1,4 +1,8 @@
-//! Plans a group commit. Each command is validated against the state after the earlier ones.
+//! Turns queued commands into one group commit for the storage server, without I/O. Each command is
+//! validated against the state after the earlier ones.
+//!
+//! The [`Change`] for a log holds its new metadata (`head`), one row per batch, and the affected
+//! *parts*: sparse index entries that each summarize consecutive rows.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +22,11 @@ pub(super) const PART_BYTES: u64 = 4 << 20;
 const PART_OFFSETS: i64 = 8192;
 /// The overhead charged for each command, in addition to its batches.
 const COMMAND_BYTES: usize = 256;
-/// Bytes after which a commit takes no further command; keeps it below [`LOGS_PER_ROUND`] commands.
+/// Bytes after which a commit takes no further command. This keeps it below [`LOGS_PER_COMMIT`]
+/// commands.
 pub(super) const ROUND_BYTES: usize = 8 << 20;
-/// A new log's number is its commit's number times this, plus its index within that commit.
+/// A new log's number is its commit's number times this, plus its index within that commit, so it
+/// is never reused.
 const LOGS_PER_ROUND: i64 = 1 << 16;
 
 /// The result of compacting consecutive rows.
@@ -40,8 +46,11 @@ pub(super) struct Replace {
 #[derive(Debug)]
 pub(super) enum Command {
     Write(Vec<Op>),
+    /// Creates a log with this topic name.
     Create(LogId, String),
+    /// Sets the log's leader epoch, which fences lower ones.
     Acquire(LogId, LeaderEpoch),
+    /// Deletes the logs of this topic.
     Delete(Uuid),
     Replace(Box<Replace>),
 }
@@ -66,7 +75,7 @@ impl Command {
     }
 }
 
-/// The row of a batch whose piece begins at `base`.
+/// The row of a batch. Its offset range, `Row::piece`, begins at `base`.
 pub(super) fn row(base: i64, header: &BatchHeader, append_ms: i64, bytes: Bytes) -> Row {
     let piece = Piece {
         base,
@@ -98,7 +107,8 @@ impl Change {
         }
     }
 
-    /// Adds a row. `committed` returns the log's last part before this group commit.
+    /// Adds a row, and extends the last part or starts a new one. `last_part` returns the log's
+    /// last part before this group commit.
     fn append(&mut self, row: Row, committed: impl FnOnce() -> Option<Piece>) {
         let can_extend = |it: &Piece| {
             let is_small = it.bytes < PART_BYTES && it.last - it.base < PART_OFFSETS;
@@ -116,6 +126,7 @@ impl Change {
 
 pub(super) struct Plan<'a> {
     logs: &'a Registry<Log>,
+    /// This broker's ownership of the logs, which the server verifies with each commit.
     claim: Claim,
     number: i64,
     changes: BTreeMap<LogId, Change>,
@@ -192,6 +203,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
+    /// Validates all operations before it plans any.
     fn atomic_write(&mut self, ops: &[Op]) -> Result<(), StoreError> {
         let mut staged: BTreeMap<LogId, Bounds> = BTreeMap::new();
         for op in ops {

@@ -1,4 +1,6 @@
-//! Reads: from the newest batches in memory, or else from the engine.
+//! Reads a log that is stored on a server: from the cache of recent batches, or else through the
+//! server's engine. Each batch is a [`Row`], whose `piece` is its offset range. A sparse in-memory
+//! index of *parts*, each a range of consecutive rows, bounds every query.
 
 use super::log::Log;
 use super::{Core, Row, Span};
@@ -10,8 +12,8 @@ use crate::store::{Piece, ReadParams, StoreError, StoredBatch};
 /// Maximum bytes that one read returns, unless its first batch is larger.
 const READ_BYTES_MAX: usize = 16 << 20;
 
-/// Checks that pieces cover a log contiguously from `from` on. A gap means that the log was trimmed
-/// concurrently, possibly by a newer owner, or that the server has lost rows.
+/// Checks that batch ranges cover a log contiguously from `from` on. A gap means that the log was
+/// trimmed concurrently, possibly by a newer owner, or that the server has lost rows.
 fn check_contiguous(
     log: &Log,
     from: i64,
@@ -54,10 +56,11 @@ impl Row {
     }
 }
 
-/// How many of these pieces a read returns.
+/// How many of these batch ranges a read returns.
 fn count_within_limits(pieces: impl Iterator<Item = Piece>, wanted: &ReadParams) -> usize {
     let (mut bytes, max) = (0, wanted.max_bytes.min(READ_BYTES_MAX) as u64);
     let fits = pieces.take_while(|piece| {
+        // Unless `within` makes the limit hard, the first batch is returned whatever its size.
         let is_forced = bytes == 0 && !wanted.within;
         bytes += piece.bytes;
         piece.base < wanted.upto && (is_forced || bytes <= max)
@@ -119,6 +122,8 @@ impl Core {
         rows.truncate(count_within_limits(rows.iter().map(|it| it.piece), &wanted));
         let mut batches = Vec::with_capacity(rows.len());
         for row in rows {
+            // Only rows from the server need a CRC check. Batches before a corrupt one are
+            // returned.
             match row.header(id, is_fetched) {
                 Ok(header) if header.base_offset < wanted.upto => {
                     batches.push(row.into_batch(&header));

@@ -1,4 +1,5 @@
-//! The state that a shard's writer shares with callers: its queue and its health.
+//! The handle through which callers queue commands for a shard, a set of logs with one writer task.
+//! It bounds the queue's memory, and tracks the storage server's health for readiness checks.
 
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ pub(super) fn not_open(shard: ShardId) -> StoreError {
     StoreError::Offline(format!("shard {} is not open", shard.0))
 }
 
+/// Returns a command's outcome. Until then, the command counts against the queue's byte limit.
 #[derive(Debug)]
 pub(super) struct Reply {
     to: oneshot::Sender<Result<(), StoreError>>,
@@ -34,10 +36,11 @@ impl Reply {
 
 pub(super) type Queued = (Command, Reply);
 
-/// Signs that the server is down or rejects writes. A sweep may succeed without sending a request,
-/// so it clears only its own error.
+/// Signs that the server is down or rejects writes.
 #[derive(Debug, Default)]
 pub(super) struct Health {
+    /// Why the last garbage collection failed. That may succeed without sending a request, so its
+    /// success clears only this error.
     pub(super) sweep: Option<StoreError>,
     /// Why the server rejected a commit, until it accepts a comparable one.
     pub(super) rejection: Option<StoreError>,
@@ -54,6 +57,7 @@ impl Health {
 
 #[derive(Debug)]
 pub(super) struct Shard {
+    /// This broker's proof of ownership.
     pub(super) claim: Claim,
     /// The writer's queue, or the reason why the shard is closed.
     queue: Mutex<Result<mpsc::UnboundedSender<Queued>, StoreError>>,

@@ -1,4 +1,5 @@
-//! The tasks of an open shard: the writer, and the sweeper that frees space.
+//! The tasks of a shard, a set of logs that this broker has claimed on the storage server. The
+//! writer batches queued commands into group commits, and the sweeper deletes obsolete rows.
 //!
 //! A group commit with an unknown outcome is retried unchanged until its outcome is known, and no
 //! other commit is sent meanwhile. A read could not prove that it failed, because the request may
@@ -199,6 +200,7 @@ impl Writer {
             .ok()?;
         let mut round = planned.finish()?;
         let change = round.changes.first_mut()?;
+        // `head` is the log's metadata, `piece` a row's offset range, and `parts` the log's index.
         change.head.is_deleted = true;
         if let Some(row) = &self.probe_row {
             change.head.bounds.start = row.piece.base;
@@ -260,6 +262,8 @@ impl Writer {
         (planned.finish(), replies)
     }
 
+    /// Sends a commit, and on success applies it to the logs in memory. While it is overdue, new
+    /// commands are rejected.
     async fn commit(
         &mut self,
         round: Arc<Round>,
@@ -301,6 +305,8 @@ impl Writer {
                 core.logs.remove(id, round.claim.shard);
             }
         }
+        // If batches were rejected, only a commit with batches proves that the server has
+        // recovered.
         if self.probe_row.is_none() || rows(&round).next().is_some() {
             self.probe_row = None;
             self.shard.update_health(|it| it.rejection = None);

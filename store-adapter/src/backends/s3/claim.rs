@@ -1,4 +1,5 @@
-//! Loads a shard, and takes it over.
+//! Loads a shard (a set of logs with one owner) from its newest checkpoint and the objects written
+//! since. To take it over, a broker then stores a *claim*: an object with its epoch and token.
 //!
 //! Each claim and group commit creates the object with the next sequence number, so a claim blocks
 //! the previous owner's next commit. A deleted name could be created again. Two rules make that
@@ -57,6 +58,7 @@ impl ShardDir {
             self.replay(&mut state, index)?;
         }
         let mut conflicts = 0;
+        // If another broker takes the next sequence number first, replay its object and retry.
         while let Some(claim) = claim.filter(|it| it.token != state.position.token) {
             let (owner, token) = ((claim.owner.assignment, claim.owner.instance), claim.token);
             if state.position.owner > owner {

@@ -1,4 +1,4 @@
-//! The URL of an S3 store, and its credentials.
+//! Parses the URL of an S3 store and the `AWS_*` variables into client settings.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use percent_encoding::percent_decode_str;
 pub struct S3Config {
     pub(super) builder: AmazonS3Builder,
     pub(super) prefix: Path,
+    /// The minimum time between group commits.
     pub(super) interval: Duration,
     /// The bucket, the prefix and the endpoint.
     location: String,

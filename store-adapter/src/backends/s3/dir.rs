@@ -1,4 +1,5 @@
-//! The objects of one shard.
+//! Names, lists and reads the S3 objects of one shard, a set of logs with one owner. Batches are
+//! read through a block cache, in *runs*: checksummed byte ranges of one log's consecutive batches.
 
 use std::sync::Arc;
 
@@ -24,10 +25,14 @@ const INLINE_BYTES: usize = 1 << 20;
 /// Maximum number of requests that one read, replay, copy or deletion has in flight.
 pub(super) const CONCURRENCY: usize = 16;
 
+/// The directory of commits and ownership claims, which share one sequence of numbers.
 pub(super) const LOG: &str = "log";
+/// The directory of objects into which small runs are merged.
 pub(super) const SEGMENT: &str = "segment";
+/// The directory of snapshots of the shard's index.
 pub(super) const CHECKPOINT: &str = "checkpoint";
 
+/// A cache key. The number is the block's byte offset in its object.
 type Block = (ShardId, Id, u64);
 
 #[derive(Debug, Clone)]
@@ -35,6 +40,7 @@ pub(super) struct ByLength;
 
 impl Weighter<Block, Bytes> for ByLength {
     fn weight(&self, _: &Block, bytes: &Bytes) -> u64 {
+        // With an allowance for the entry's overhead.
         bytes.len() as u64 + 256
     }
 }
@@ -130,7 +136,7 @@ impl ShardDir {
         Ok(later.iter().map(|id| id.0).fold(known, u64::max))
     }
 
-    /// Reads an object's index; `None` if there is no such object.
+    /// Reads the JSON index at the end of an object; `None` if there is no such object.
     pub(super) async fn index(&self, kind: &str, id: Id) -> Result<Option<Index>, StoreError> {
         let get = |len: usize| {
             self.objects
@@ -179,6 +185,7 @@ impl ShardDir {
             data.extend_from_slice(&block);
         }
         read_run(&run, data.freeze()).ok_or_else(|| {
+            // Evict the corrupt blocks, so that a retry downloads them again.
             for start in starts {
                 self.cache.remove(&(self.shard, run.object, start));
             }

@@ -1,4 +1,8 @@
-//! Format 1: the names and contents of objects. `docs/s3.md` describes it.
+//! The names and contents of the S3 store's objects. `docs/s3.md` describes this format, version 1.
+//!
+//! A shard (a set of logs with one owner) has four kinds. A *commit* holds batches, called rows,
+//! followed by a JSON [`Index`]. A *claim* is an index that records a new owner, and a *checkpoint*
+//! is an index of the whole shard. A *segment* holds rows that were copied from older objects.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use serde::{Deserialize, Serialize, Serializer};
@@ -11,6 +15,7 @@ use crate::store::{Bounds, Piece};
 pub(super) const FORMAT: i32 = 1;
 /// Maximum size of a run, unless its first row is larger.
 const RUN_BYTES: usize = 1 << 20;
+/// Five 64-bit numbers: the four of the row's offset range (`Row::piece`), and its append time.
 const ROW_HEADER_LEN: usize = 40;
 /// The size of the trailer, which holds the length and the checksum of the JSON index before it.
 pub(super) const TRAILER_LEN: usize = 8;
@@ -44,6 +49,7 @@ impl Id {
         Some(Self(sequence.parse().ok()?, counter.parse().ok()?)).filter(|id| id.name() == name)
     }
 
+    /// Whether this is a claim or a commit, which are stored under `log/`.
     pub(super) fn is_round(self) -> bool {
         self.1 == 0
     }
@@ -52,12 +58,13 @@ impl Id {
 /// Consecutive rows of a log within an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub(super) struct Run {
-    /// Only the rows with keys from `first` to `last` are live.
+    /// Only the rows whose last offsets are from `first` to `last` are live.
     pub(super) first: i64,
     pub(super) last: i64,
     /// The total size of its batches, or 0 once compaction has replaced some of them.
     pub(super) bytes: u64,
     pub(super) object: Id,
+    /// The byte offset in the object.
     pub(super) at: u64,
     pub(super) len: u64,
     pub(super) crc: u32,
@@ -147,7 +154,7 @@ pub(super) fn read_run(run: &Run, mut data: Bytes) -> Option<Vec<Row>> {
     Some(rows)
 }
 
-/// First offset, last offset, bytes and largest timestamp.
+/// A summary of consecutive rows: first offset, last offset, bytes and largest timestamp.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Part(pub(super) i64, pub(super) i64, u64, i64);
 
@@ -170,6 +177,7 @@ pub(super) struct Log {
     pub(super) start: i64,
     end: i64,
     pub(super) deleted: bool,
+    /// The first and last offsets whose rows a compaction replaces.
     pub(super) cleared: Option<(i64, i64)>,
     pub(super) parts: Vec<Part>,
     pub(super) runs: Vec<Run>,
@@ -214,8 +222,11 @@ impl Log {
 /// A shard's current claim, and the number of its last group commit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
+    /// The owner's fencing epoch: its assignment epoch and instance number.
     pub(super) owner: (u32, u64),
+    /// Unique to the claim.
     pub(super) token: Uuid,
+    /// The number of the last group commit.
     pub(super) round: i64,
 }
 

@@ -1,7 +1,8 @@
-//! Which objects of a shard may be deleted. Pure.
+//! Decides, without I/O, which S3 objects can be deleted even if another broker is taking over.
 //!
-//! A checkpoint is *confirmed* if no newer claim existed after it was stored. Every later owner
-//! then starts from it or from a newer one, so an older object that it omits is never needed again.
+//! A checkpoint lists the objects in use. It is *confirmed* if no newer owner existed after it was
+//! stored. Every later owner then starts from it or from a newer one, so an older object that it
+//! omits is never needed again. Object IDs are ordered by age.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use super::format::Id;
 
 #[derive(Debug, Default)]
 pub(super) struct Garbage {
-    /// Commit objects and segments to delete, each with the first checkpoint that omits it.
+    /// The data objects to delete, each with the first checkpoint that omits it.
     dead: BTreeMap<Id, Id>,
     /// This owner's newest checkpoint that is stored.
     stored: Option<Id>,
@@ -50,8 +51,8 @@ impl Garbage {
         }
     }
 
-    /// Whether the confirmed checkpoint omits an object that the shard does not use now. Objects in
-    /// `dead` are excluded, because that checkpoint may still refer to them.
+    /// Whether the confirmed checkpoint also omits an object that is unused now. Objects in
+    /// `unreferenced` are excluded, because that checkpoint may still refer to them.
     pub(super) fn is_orphan(&self, unused: Id) -> bool {
         Some(unused) < self.confirmed && !self.dead.contains_key(&unused)
     }

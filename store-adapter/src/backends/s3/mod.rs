@@ -1,5 +1,6 @@
-//! The S3 store: an [`Engine`] that writes each group commit ([`Round`]) as one object, fenced by
-//! conditional PUT.
+//! The S3 store: an [`Engine`] that writes each [`GroupCommit`] as one object, fenced by
+//! conditional PUT. Each shard, a set of logs that one broker claims as their owner, has a
+//! directory.
 //!
 //! `format` defines the objects, and `state` is their in-memory index. `claim` loads that index,
 //! `shard` commits and reads, and `sweep` deletes the objects that `garbage` selects. `objects`
@@ -40,7 +41,8 @@ use crate::store::{Requests, StoreError, StoreFuture};
 const IDENTITY: &str = "format.json";
 /// How often a broker checks that the server responds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
-/// Maximum number of concurrent sweeps. Each may hold two copies of a segment in memory.
+/// Maximum number of concurrent garbage collections. Each may hold two copies of a merged object in
+/// memory.
 const SWEEPS_MAX: usize = 2;
 
 /// Keeps logs under a prefix of a bucket.
@@ -96,6 +98,8 @@ impl S3 {
             .ok_or(StoreError::Fenced)
     }
 
+    /// Loads a shard, read-only if there is no `claim`. Returns its last commit number (stored as
+    /// `round`) and its logs.
     async fn load(&self, shard: ShardId, claim: Option<Claim>) -> Result<(i64, Logs), StoreError> {
         let (objects, cache) = (Arc::clone(&self.objects), Arc::clone(&self.cache));
         let dir = ShardDir {
@@ -217,6 +221,8 @@ impl Engine for S3 {
     fn sweep(&self, shard: ShardId) -> StoreFuture<'_, bool> {
         let sweep = async move {
             let (shard, now) = (self.shard(shard)?, self.env.clock.monotonic());
+            // Sweeps run periodically and their errors affect readiness, so they double as a health
+            // check.
             shard.failure.lock().clone().map_or(Ok(()), Err)?;
             let is_due = now >= *self.next_probe.lock();
             if is_due {

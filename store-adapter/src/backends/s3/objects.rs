@@ -1,4 +1,7 @@
-//! The requests that the store makes, and their implementation with `object_store`.
+//! The S3 requests that the store makes: a trait, so that tests can replace the server, and its
+//! implementation with `object_store`. [`Sender::send`] adds timeouts and retries. It takes
+//! `(operation, object name, request bytes)`, and each attempt returns `(value, bytes
+//! transferred)`.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};

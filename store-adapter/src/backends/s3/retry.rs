@@ -1,4 +1,4 @@
-//! Gives each request a timeout, and retries it with backoff.
+//! Gives each S3 request a timeout, and retries it with backoff.
 //!
 //! A request that fails on every attempt returns `StoreError::Unavailable`. One that the server
 //! rejects with a non-retriable error returns `StoreError::Offline`.
@@ -54,6 +54,8 @@ fn is_transient(error: &Error) -> bool {
     ];
     let status = text_between(&text, "status code: ", ' ').and_then(|it| it.parse::<u16>().ok());
     let mut sources = std::iter::successors(error.source(), |&it| it.source());
+    // Request Timeout (408), Too Many Requests (429), and server errors except Not Implemented
+    // (501).
     codes.contains(&&*cause)
         || matches!(status, Some(408 | 429 | 500 | 502..))
         || (sources.any(<dyn std::error::Error>::is::<HttpError>) && !cause.contains("certificate"))

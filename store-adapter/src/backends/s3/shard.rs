@@ -1,4 +1,6 @@
-//! A loaded shard: its group commits and reads.
+//! Writes and reads one shard, a set of logs with one owner, in S3. A group commit creates the
+//! object with the next sequence number, and is fenced if a new owner has taken that name. A read
+//! fetches *runs*: byte ranges of objects that hold consecutive batches (rows) of one log.
 
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -16,10 +18,13 @@ pub(super) struct Shard {
     pub(super) state: Mutex<State>,
     /// The last error of the commit in flight.
     pub(super) failure: Mutex<Option<StoreError>>,
-    /// Held during a sweep, so that no sweep mistakes another's new segment for garbage.
+    /// Locked during garbage collection (a *sweep*), so that no sweep mistakes another's new object
+    /// for garbage.
     pub(super) sweeping: tokio::sync::Mutex<Progress>,
 }
 
+/// Returns the index and the batch data of a commit's object. `head` is a log's metadata, `cleared`
+/// the offsets that a compaction replaces, and `parts` are summaries of its rows.
 fn encode(round: &Round, id: Id, position: Position) -> (Index, Vec<u8>) {
     let mut data = buffer_for(round.changes.iter().flat_map(|it| &it.rows));
     let logs = round.changes.iter().map(|change| {
@@ -60,6 +65,7 @@ impl Shard {
         if last.token != round.claim.token {
             return Err(StoreError::Fenced);
         }
+        // `round` is the last commit's number, so this is a retry of a commit that succeeded.
         if last.round >= round.number {
             return Ok(());
         }
@@ -92,6 +98,7 @@ impl Shard {
             let mut reads = reads.buffered(CONCURRENCY);
             while let Some(read) = reads.next().await {
                 match read {
+                    // A run may extend past the requested offsets. `piece` is a row's offset range.
                     Ok(more) => rows.extend(
                         more.into_iter()
                             .filter(|it| span.keys.contains(&it.piece.last)),
@@ -100,7 +107,8 @@ impl Shard {
                     Err(_) if !self.state.lock().select(&span).starts_with(&runs) => {
                         continue 'located;
                     }
-                    // A consumer gets the batches before a corrupt run.
+                    // A consumer gets the batches before a corrupt run. Compaction, which sets no
+                    // byte limit, needs all of them.
                     Err(_) if !rows.is_empty() && span.max_bytes != u64::MAX => break,
                     Err(error) => return Err(error),
                 }

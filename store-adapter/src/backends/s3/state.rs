@@ -1,4 +1,8 @@
-//! The in-memory index of a shard's logs and objects. Pure: it applies only stored changes.
+//! The in-memory index of a shard (a set of logs with one owner) in S3. It does no I/O, and applies
+//! only stored objects: commits, and the *claims* of new owners.
+//!
+//! It maps each log to *runs*, byte ranges of objects that hold consecutive batches (rows). It also
+//! picks the runs to copy into a *segment* object, to save read requests and free old objects.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -21,10 +25,12 @@ fn is_small(run: &Run) -> bool {
 
 #[derive(Debug, Default)]
 pub(super) struct State {
+    /// The current owner, and in `round` the number of the last commit.
     pub(super) position: Position,
     /// The sequence number of the last claim or commit.
     pub(super) sequence: u64,
     logs: BTreeMap<i64, Log>,
+    /// The sequence numbers of all claims, whose objects are never deleted.
     pub(super) claims: Vec<u64>,
     /// Commit objects and segments, with the length of their data.
     objects: BTreeMap<Id, u64>,
@@ -92,10 +98,14 @@ impl State {
         true
     }
 
+    /// Merges a commit's change into a log's runs and its `parts`, the summaries of offset ranges.
+    /// A part's `.0` and `.1` are its first and last offsets.
     fn change(&mut self, mut log: Log) {
         let old = self.logs.remove(&log.number);
         let (mut parts, mut runs) = old.map(|old| (old.parts, old.runs)).unwrap_or_default();
         let mut at = runs.len();
+        // A compaction replaces these offsets. A run that straddles either end is kept in part, and
+        // `bytes: 0` flags it for copying.
         if let Some((from, to)) = log.cleared.take() {
             parts.retain(|part| !(from..=to).contains(&part.0));
             at = runs.partition_point(|run| run.last < from);
@@ -155,13 +165,14 @@ impl State {
         wanted.copied().collect()
     }
 
-    /// A new owner's first checkpoint is due immediately, to delete the previous owner's garbage.
+    /// Due after many commits, or when it frees eight times its own size. A new owner's first
+    /// checkpoint is due immediately, to delete the previous owner's garbage.
     pub(super) fn is_checkpoint_due(&self) -> bool {
         let (sequence, len) = self.checkpointed;
         self.sequence - sequence >= CHECKPOINT_ROUNDS || self.freed >= 8 * len
     }
 
-    /// The objects, in order, for which `is(live_bytes, length)` returns `true`.
+    /// The objects, in order, for which `predicate(live_bytes, length)` returns `true`.
     fn objects_where(&self, predicate: impl Fn(u64, u64) -> bool) -> Vec<Id> {
         let runs = self.logs.values().flat_map(|log| &log.runs);
         let mut runs: Vec<(Id, u64)> = runs.map(|run| (run.object, run.len)).collect();
@@ -183,6 +194,7 @@ impl State {
         if self.uncopied_bytes < SEGMENT_BYTES && !self.is_checkpoint_due() {
             return Vec::new();
         }
+        // Objects of which less than half is still in use.
         let sparse = self.objects_where(|live, len| live > 0 && 2 * live < len);
         let (is_sparse, mut wanted) = (|id| sparse.binary_search(&id).is_ok(), Vec::new());
         for log in self.logs.values() {
@@ -203,8 +215,10 @@ impl State {
             bytes += run.len;
             bytes - run.len < SEGMENT_BYTES
         });
+        // If some runs did not fit, the next segment is due immediately.
         self.uncopied_bytes = if wanted.len() < all { SEGMENT_BYTES } else { 0 };
         wanted.sort_by_key(|(log, index, _)| (*log, *index));
+        // Group the runs that are adjacent in the same log.
         let groups = wanted.chunk_by(|a, b| (a.0, a.1 + 1_usize) == (b.0, b.1));
         groups
             .map(|all| (all[0].0, all.iter().map(|it| it.2).collect()))

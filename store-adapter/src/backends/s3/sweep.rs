@@ -1,12 +1,13 @@
-//! Copies runs into segments, writes checkpoints, and deletes the objects that are no longer
-//! needed.
+//! Background garbage collection for a shard (a set of logs with one owner) in S3. Each *sweep*
+//! copies scattered *runs* of batches into one *segment* object, checkpoints the shard's index, and
+//! deletes the objects that are no longer needed.
 //!
 //! A copy changes no record, so a checkpoint may publish it without a group commit. Only deletion
-//! needs the claim. It is checked after the checkpoint is stored: either the check sees a newer
-//! claim, or that claim's owner will see the checkpoint.
+//! needs ownership. That is checked after the checkpoint is stored: either the check sees a newer
+//! owner's claim, or that owner will see the checkpoint.
 //!
-//! A sweep deletes at most one page of garbage and lists at most one page in search of orphans. It
-//! keeps its progress when it fails.
+//! A sweep deletes at most one page of garbage, and lists at most one page in search of *orphans*:
+//! objects left by an earlier owner or a delayed request. It keeps its progress when it fails.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +69,8 @@ impl Shard {
         Ok(has_garbage || is_searching || (has_copied && self.state.lock().has_more_to_copy()))
     }
 
-    /// The rows of the runs that are not corrupt, read object by object.
+    /// The rows of the runs that are not corrupt, by log number and the run's last offset. They are
+    /// read object by object.
     async fn read_all(
         &self,
         plan: &[RunGroup],
@@ -110,6 +112,7 @@ impl Shard {
                     .iter()
                     .filter_map(|run| read.remove(&(*log, run.last)))
                     .flatten();
+                // Drop the rows whose offset range, `piece`, ends before the log start offset.
                 let rows: Vec<Row> = rows.filter(|row| row.piece.last >= start).collect();
                 copies.push(((*log, runs.to_vec()), write_runs(id, &mut data, &rows)));
             }

@@ -1,5 +1,5 @@
-//! Splits the records field of a Produce request into batches, of which a client must send exactly
-//! one. [`crate::record::batch::Batch::parse`] checks the CRC later.
+//! Splits the raw records field (`blob`) of a Produce request into batches, of which a client must
+//! send exactly one. [`crate::record::batch::Batch::parse`] checks the CRC later.
 
 use crate::record::batch::LOG_OVERHEAD;
 

@@ -10,7 +10,7 @@ use super::{CompressionError, SNAPPY_JAVA_HEADER, compression_error};
 /// Largest window of a zstd frame, as a power of two. Level 22 uses it, and it is libzstd's own
 /// limit. Memory of the window is touched only as far as output is written.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
-/// A copy of 64 bytes takes three, so no snappy block expands more than this.
+/// Snappy needs three bytes to encode a copy of 64, so no block expands by more than this factor.
 const SNAPPY_RATIO_MAX: usize = 32;
 const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 
@@ -74,7 +74,7 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// Gzip members in a row. Like Java, it ignores trailing bytes that start no member.
+/// Concatenated gzip members. Like Java, it ignores trailing bytes that start no member.
 struct Gzip<'a>(GzDecoder<&'a [u8]>);
 
 impl Read for Gzip<'_> {

@@ -36,7 +36,7 @@ impl Compression {
         Self { level, ..self }
     }
 
-    /// A batch with `header`, but for its codec, and the uncompressed `records`.
+    /// Compresses `records` into a batch with `header`, whose codec bits are replaced.
     pub fn batch(
         self,
         mut header: BatchHeader,
@@ -47,6 +47,7 @@ impl Compression {
     }
 
     pub(crate) fn compress(self, records: &Bytes) -> Result<Bytes, CompressionError> {
+        // The fallback levels are Kafka's defaults. For gzip, -1 selects the library's default.
         let compressed = match self.codec {
             0 => return Ok(records.clone()),
             1 => gzip(records, self.level.unwrap_or(-1)),

@@ -60,6 +60,7 @@ impl EndTxnMarker {
 
     /// Every varint here is below 64, so its zigzag encoding is one byte: twice the value.
     fn put_record(self, bytes: &mut BytesMut) {
+        // The record has 16 bytes after its length, and 20 more with the header.
         let headers_len = if self.txn_seq.is_some() { 20 } else { 0 };
         bytes.put_u8(2 * (16 + headers_len));
         bytes.put_slice(&[0, 0, 0]); // attributes, timestamp delta, offset delta
@@ -89,6 +90,8 @@ impl EndTxnMarker {
         }
         let mut records = Records::new(&header, batch.get(HEADER_LEN..)?).ok()?;
         let record = records.next()?.ok()?;
+        // The key is a version and the marker type. The value is a version and the coordinator
+        // epoch.
         let [v0, v1, t0, t1] = *record.key?.first_chunk::<4>()?;
         let commit = match i16::from_be_bytes([t0, t1]) {
             TYPE_ABORT => false,

@@ -9,10 +9,10 @@ pub use self::stream::walk;
 use crate::record::batch::{BatchHeader, HEADER_LEN};
 use crate::record::compression::{DECOMPRESSED_MAX, decompress};
 
-/// Fewest bytes of a record: length, attributes, two deltas, two lengths, header count.
+/// Minimum size of a record: length, attributes, two deltas, two lengths, header count.
 const RECORD_MIN: usize = 7;
 
-/// Most bytes of a varint of 64 bits.
+/// Maximum size of a 64-bit varint.
 const VARLONG_MAX: usize = 10;
 
 /// What is wrong with a record.
@@ -76,8 +76,8 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Appends the encoded record, with its timestamp delta adjusted to a base timestamp that is
-    /// `earlier` ms before the batch's own.
+    /// Appends the encoded record, with `delta_shift` ms added to its timestamp delta to match a
+    /// new base timestamp.
     pub(crate) fn put(&self, earlier: i64, out: &mut BytesMut) {
         if earlier == 0 {
             out.put_slice(self.whole);
@@ -364,6 +364,7 @@ impl<'a> Input<'a> {
     }
 
     fn headers(&mut self, count: i32) -> Result<(), RecordFault> {
+        // A header needs at least two bytes: the lengths of its key and value.
         let fits = usize::try_from(count).is_ok_and(|count| count <= self.0.len() / 2);
         if !fits {
             return Err(RecordFault::HeaderCount);

@@ -1,4 +1,5 @@
-//! The records of a compressed batch, decompressed one chunk at a time.
+//! Iterates over a compressed batch one chunk at a time, so that Produce can validate its records
+//! without holding them all in memory.
 
 use super::{Input, Record, RecordError, RecordFault, Records};
 use crate::record::batch::BatchHeader;
@@ -6,7 +7,7 @@ use crate::record::compression::{CompressionError, Decoder};
 
 /// Bytes that are decompressed at a time, unless one record needs more.
 const CHUNK: usize = 64 << 10;
-/// Most bytes of the length that starts a record.
+/// Maximum size of the varint length that starts a record.
 const LENGTH_MAX: usize = 5;
 
 /// Calls `visit` with each record of a batch and returns their total decompressed size. `records`
@@ -54,7 +55,7 @@ pub fn walk<E: From<CompressionError> + From<RecordError>>(
     Ok(window.decoder.total())
 }
 
-/// Decompressed bytes; those from `at` on are not consumed yet.
+/// Decompressed bytes; those from `position` on are not consumed yet.
 struct Window<'a> {
     decoder: Decoder<'a>,
     bytes: Vec<u8>,
@@ -75,6 +76,7 @@ impl Window<'_> {
         self.bytes.drain(..self.at);
         self.at = 0;
         let missing = len - self.bytes.len();
+        // Short peeks may ask for more bytes than exist, so only a record's length is checked.
         if len > LENGTH_MAX {
             self.decoder.check(missing)?;
         }

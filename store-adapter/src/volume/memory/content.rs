@@ -1,4 +1,5 @@
-//! The content of one simulated file, both in the page cache and on disk.
+//! The content of one simulated file, both in the page cache and on disk, so that a simulated power
+//! cut can lose or tear unsynced writes.
 
 use bytes::Bytes;
 
@@ -118,6 +119,7 @@ impl Content {
             .filter(unsynced)
             .map(|w| w.data.as_ref().map_or(0, Bytes::len))
             .sum();
+        // 0: none, 1: all, 2: a prefix, 3: random sectors.
         let kind = rng.u8(0..4);
         left = match kind {
             0 => 0,

@@ -1,4 +1,5 @@
-//! An open file of the memory volume.
+//! An open file of the simulated file system. Each operation runs as a [`Step`], which a test's
+//! hook can delay or fail.
 
 use std::sync::Arc;
 
@@ -15,7 +16,9 @@ pub(super) struct MemoryFile {
     path: VolumePath,
     file: FileRef,
     writable: bool,
+    /// The number of power cuts before it was opened.
     generation: u64,
+    /// Marks the name as open on a simulated NFS client.
     _in_use: Option<Arc<VolumePath>>,
 }
 
@@ -38,6 +41,7 @@ impl MemoryFile {
     }
 
     /// Runs a step on this handle. It fails after a power cut, even if the mount survives.
+    /// `operation` receives a limit on the bytes it may write.
     fn step<'a, T: Send + 'a>(
         &'a self,
         step: Step,
@@ -82,6 +86,7 @@ impl VolumeFile for MemoryFile {
         let step = Step::new(StepOp::SyncData, &self.path);
         self.step(step, done, |_, limit| {
             let mut file = self.file.lock();
+            // A limit of 0 means that the hook has injected a sync failure.
             if limit == 0 {
                 file.fail_sync();
             } else {

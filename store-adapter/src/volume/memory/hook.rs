@@ -1,4 +1,5 @@
-//! Fault injection for the memory volume: a hook runs before and after each operation (*step*).
+//! Fault injection for the simulated file system: a hook runs before and after each operation
+//! (*step*).
 
 use std::fmt::Debug;
 
@@ -131,7 +132,7 @@ pub enum StepOutcome {
         fault: StepFault,
     },
     /// The step returns an error. A rename or removal may still be executed later, by
-    /// `MemoryVolume::run_late`.
+    /// `MemoryVolume::run_delayed`.
     Late(StepFault),
     /// The process crashes before the step: it has no effect and never returns.
     Stop,

@@ -1,4 +1,4 @@
-//! An in-memory volume with realistic crash behavior, for tests and the simulation.
+//! An in-memory file system ([`Volume`]) with realistic crashes, for tests and the simulation.
 //!
 //! Killing a process loses nothing, because the simulated page cache survives. A power cut keeps
 //! synced data and a seeded random part of the rest: see [`MemoryVolume::power_cut`]. Each
@@ -115,7 +115,7 @@ impl MemoryVolume {
         self.tree.lock().late.clone()
     }
 
-    /// Executes the rename or removal at `index` of [`MemoryVolume::late`].
+    /// Executes the rename or removal at `index` of [`MemoryVolume::delayed_steps`].
     ///
     /// # Errors
     /// The operation's error: `NotFound` if its source is gone, or if `index` is out of range.
@@ -129,8 +129,8 @@ impl MemoryVolume {
         self.tree.lock().fingerprint()
     }
 
-    /// Runs one step with the outcome that the hook chooses. `act` receives a limit on the bytes it
-    /// may write.
+    /// Runs one step with the outcome that the hook chooses. `operation` receives a limit on the
+    /// bytes it may write.
     async fn step<T: Send>(
         &self,
         step: Step,
@@ -169,6 +169,7 @@ impl MemoryVolume {
         if self.mount.generation.is_some_and(|g| g != tree.generation) {
             return Err(power_was_cut(&step.path));
         }
+        // Without a limit, the operation does not run at all.
         let (limit, fault) = match outcome {
             StepOutcome::Proceed | StepOutcome::StopAfter => (Some(u64::MAX), None),
             StepOutcome::FailAfter(fault) => (Some(u64::MAX), Some(fault)),

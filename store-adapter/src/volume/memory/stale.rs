@@ -1,4 +1,5 @@
-//! The simulated client caches of a network mount: listings, failed lookups and open names.
+//! The simulated client caches of a network mount: listings, failed lookups and open names. They
+//! let tests check that brokers tolerate the stale results of NFS.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -10,7 +11,7 @@ use crate::volume::{DirEntry, VolumePath};
 /// Maximum number of cached listings, and of cached failed lookups.
 const CACHED_MAX: usize = 1024;
 
-/// The caches of one mount.
+/// The caches of one mount. Each `Duration` in a map is the entry's expiry time.
 #[derive(Debug)]
 pub(super) struct StaleView {
     clock: Arc<dyn Clock>,

@@ -1,4 +1,5 @@
-//! The directory tree of a memory volume, with both its cached (*live*) and its durable entries.
+//! The directory tree of the simulated file system. It tracks both the visible (*live*) and the
+//! durable entries, so that a simulated power cut can undo changes that were not synced.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -47,8 +48,8 @@ struct Dir {
     durable: BTreeMap<String, Node>,
 }
 
-/// A change of names that is not durable yet. A rename is one change: a crash leaves the state
-/// before it or after it.
+/// A change of names that is not durable yet; `None` removes a name. A rename is one change: a
+/// crash leaves the state before it or after it.
 #[derive(Debug)]
 struct Change(Vec<(Name, Option<Node>)>);
 
@@ -362,6 +363,7 @@ impl Tree {
     /// invalidates existing mounts and handles.
     pub(super) fn power_cut(&mut self, seed: u64) {
         let mut rng = fastrand::Rng::with_seed(seed);
+        // Keep none of the unsynced changes, all, a prefix, or a random subset.
         match rng.u8(0..4) {
             0 => {}
             1 => self.persist(|_| true),

@@ -1,4 +1,12 @@
-//! Areas, the units of ownership, and the file names in an area's directory.
+//! An *area* is a set of shared files (*targets*) that one broker owns at a time. This module names
+//! the bookkeeping files in an area's directory:
+//!
+//! - `current.json`: the owner and its fencing epoch.
+//! - `own-*`: a *claim* of an epoch.
+//! - `t-*`: a temp file, to be renamed over a target.
+//! - `w-*`: a *mark* that a target was written, so that its loss is detected.
+//! - `x-*`: an *intent* to unlink a target.
+//! - `c-*`: a target's name is *condemned*, never to be reused, because an unlink may be in flight.
 
 use std::fmt::Write as _;
 use std::str::FromStr;
@@ -20,9 +28,9 @@ const MARK_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remo
 /// A set of files with one owner at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Area {
-    /// One of the transaction-state files, 0 to 49.
+    /// The state of the transactional IDs that hash to this number, 0 to 49.
     TxnSlot(u32),
-    /// One set of groups, 0 to 49.
+    /// The files of the groups whose IDs hash to this number, 0 to 49.
     GroupSlot(u32),
     /// One journal directory and the snapshots and manifests of its partitions.
     Shard(ShardId),
@@ -119,7 +127,7 @@ pub(super) fn claim_epoch(name: &str) -> Option<OwnerEpoch> {
     name.strip_prefix("own-")?.parse().ok()
 }
 
-/// The epoch of a ticket's name, `t-<epoch>-<nonce>`.
+/// The epoch of a temp file's name, `t-<epoch>-<nonce>`.
 pub(super) fn ticket_epoch(name: &str) -> Option<OwnerEpoch> {
     let (epoch, _nonce) = name.strip_prefix("t-")?.rsplit_once('-')?;
     epoch.parse().ok()

@@ -1,6 +1,8 @@
-//! The operations of an area's owner: read targets, replace them, and check ownership.
+//! Fenced reads and writes by the owner of an *area*, a set of shared files (*targets*).
 //!
-//! The parent module defines *target*, *ticket* and *mark*.
+//! A write creates a temp file, checks ownership, and renames the file over its target. A new owner
+//! unlinks (*sweeps*) older temp files, so a former owner's rename fails. A *mark* file records
+//! that a target was written, to distinguish a lost target from one that never existed.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,7 +20,7 @@ use crate::volume::{DirEntry, Volume, VolumeError, VolumeFile, VolumePath};
 const MARKED_MAX: usize = 4096;
 /// Maximum size in bytes of a mark that contains its target's path.
 pub(super) const MARK_LEN_MAX: u64 = 64 << 10;
-/// How many nonces are tried for one ticket.
+/// How many nonces are tried for one temp file.
 const NONCE_TRIES: u32 = 16;
 
 /// The owner's handle to an area. Different targets may be replaced concurrently, but replaces of
@@ -34,7 +36,7 @@ pub struct Claim {
     pub(super) condemned: Mutex<BTreeSet<String>>,
     /// Targets whose removal has an unknown outcome. They are condemned before their next use.
     pub(super) uncertain_removals: Mutex<BTreeSet<VolumePath>>,
-    /// Tickets whose rename or unlink failed. A file server may still execute such a rename, so
+    /// Temp files whose rename or unlink failed. A file server may still execute such a rename, so
     /// they are unlinked before any other read or write.
     leftover: Mutex<BTreeSet<VolumePath>>,
     /// Replaced files that wait to be overwritten, each with its target, oldest first.
@@ -114,7 +116,7 @@ impl Claim {
         }
     }
 
-    /// Begins a replace whose content is written incrementally. The ticket is created before the
+    /// Begins a replace whose content is written incrementally. The temp file is created before the
     /// ownership check, so that a new owner's sweep finds it. End the replace with
     /// [`Claim::finish`] or [`Claim::abandon`].
     ///
@@ -191,11 +193,11 @@ impl Claim {
         self.rename(&ticket, target).await
     }
 
-    /// Renames the ticket over the target and syncs the target's directory.
+    /// Renames the temp file over the target and syncs the target's directory.
     async fn rename(&self, ticket: &Ticket, target: &VolumePath) -> Result<(), OwnedError> {
         if let Err(error) = self.volume().rename(&ticket.path, target).await {
-            // `NotFound` means that a new owner swept the ticket, that the rename succeeded but its
-            // response was lost, or that the target's directory is missing.
+            // `NotFound` means that a new owner swept the temp file, that the rename succeeded but
+            // its response was lost, or that the target's directory is missing.
             if error.is_not_found() && self.check().await == Err(OwnedError::Stale) {
                 return Err(OwnedError::Stale);
             }
@@ -205,9 +207,9 @@ impl Claim {
         synced.map_err(OwnedError::MaybeApplied)
     }
 
-    /// Checks ownership, then writes and syncs the ticket. The ticket must exist before the check,
-    /// so that a new owner's sweep finds it (`INV-V1`). Closes the file, which must not be open
-    /// when it is renamed.
+    /// Checks ownership, then writes and syncs the temp file. The temp file must exist before the
+    /// check, so that a new owner's sweep finds it (`INV-V1`). Closes the file, which must not be
+    /// open when it is renamed.
     pub(super) async fn fill(
         &self,
         file: Arc<dyn VolumeFile>,
@@ -252,6 +254,7 @@ impl Claim {
 
     /// Reads and syncs `target`; `None` if the lookup did not find it.
     async fn read_file(&self, target: &VolumePath, max: u64) -> Result<Option<Bytes>, OwnedError> {
+        // The outer error is an I/O failure, and the inner one is corruption.
         let read = async {
             let file = match self.volume().open(target).await {
                 Ok(file) => file,
@@ -279,7 +282,7 @@ impl Claim {
     /// negative result is reliable too. Creates the directory if it is missing.
     async fn is_listed(&self, dir: &VolumePath, name: &str) -> Result<bool, OwnedError> {
         let probe_and_list = async {
-            // Named like a ticket, so that a takeover sweeps a probe left in an area by a crash.
+            // Named like a temp file, so that a takeover sweeps a probe left in an area by a crash.
             let probe = dir.join(&self.ticket_name());
             match self.volume().create_new(&probe).await {
                 Err(error) if error.is_not_found() => {
@@ -394,7 +397,7 @@ impl Claim {
         format!("t-{epoch}-{:016x}", self.files.random.next_u64())
     }
 
-    /// Creates a ticket under a new name, so that a rename that a file server has delayed cannot
+    /// Creates a temp file under a new name, so that a rename that a file server has delayed cannot
     /// pick it up.
     pub(super) async fn new_ticket(
         &self,
@@ -421,8 +424,8 @@ impl Claim {
         }
     }
 
-    /// Classifies a failed rename. If the ticket can still be unlinked, the rename did not happen
-    /// and never will.
+    /// Classifies a failed rename. If the temp file can still be unlinked, the rename did not
+    /// happen and never will.
     pub(super) async fn rename_failed(&self, ticket: &Ticket, error: VolumeError) -> OwnedError {
         match self.volume().remove(&ticket.path).await {
             Ok(()) => OwnedError::NotApplied(error),
@@ -435,7 +438,7 @@ impl Claim {
         }
     }
 
-    /// Unlinks a ticket that will not be renamed, now or before the next read or write.
+    /// Unlinks a temp file that will not be renamed, now or before the next read or write.
     pub(super) async fn discard(&self, ticket: &Ticket) {
         if let Err(error) = remove_if_exists(self.volume(), &ticket.path).await {
             tracing::debug!(%error, "failed to remove a temporary file; will retry");
@@ -443,7 +446,7 @@ impl Claim {
         }
     }
 
-    /// Unlinks the leftover tickets. Every operation does this first, so there is at most one
+    /// Unlinks the leftover temp files. Every operation does this first, so there is at most one
     /// leftover per concurrent call.
     pub(super) async fn remove_leftover(&self) -> Result<(), OwnedError> {
         loop {

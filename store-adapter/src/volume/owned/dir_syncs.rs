@@ -51,10 +51,12 @@ impl DirSyncs {
         loop {
             let leader = match self.enter(dir) {
                 Ok(leader) => leader,
+                // A deliberate bug that only tests can enable.
                 Err(_) if planted(Fault::SyncNotAwaited) => return Ok(()),
                 Err(turn) => match turn.await {
                     Ok(Turn::Sync(leader)) => leader,
                     Ok(Turn::Synced(outcome)) => return outcome,
+                    // The leader was canceled before it had a result.
                     Err(_) => continue,
                 },
             };

@@ -1,15 +1,15 @@
-//! Single-writer files on a shared volume, fenced without locks or clocks (`INV-V1`).
+//! Single-writer files on a shared file system, fenced without locks or clocks (`INV-V1`).
 //!
-//! Each file, called a *target*, belongs to an [`Area`]. The area belongs to the highest *owner
-//! epoch* claimed in it. The owner writes every change to a *ticket*, a temporary file in the
-//! area's directory, and renames it over the target. It checks `current.json` after creating the
-//! ticket and before renaming it.
+//! Each file, called a *target*, belongs to an [`Area`]: a set of files owned by the broker that
+//! has claimed the highest epoch for it. The owner writes every change to a temp file in the area's
+//! directory, and renames it over the target. After creating the temp file and before renaming it,
+//! it checks that `current.json` still names it as the owner.
 //!
-//! A new owner claims its epoch, records itself in `current.json`, and *sweeps* (unlinks) the
-//! tickets of lower epochs both before and after that. A previous owner that still saw itself in
-//! `current.json` created its ticket before the second sweep. Its rename therefore either completes
-//! before the new owner reads the target, or fails for lack of a source, however late a file server
-//! executes it.
+//! A new owner claims its epoch, records itself in `current.json`, and *sweeps* (unlinks) the temp
+//! files of lower epochs both before and after that. A previous owner that still saw itself in
+//! `current.json` created its temp file before the second sweep. Its rename therefore either
+//! completes before the new owner reads the target, or fails for lack of a source, however late a
+//! file server executes it.
 //!
 //! A *mark* is a file that records that a target was written. It distinguishes a lost target from
 //! one that never existed.
@@ -73,8 +73,8 @@ pub struct OwnedFiles {
 }
 
 impl OwnedFiles {
-    /// Manages the owned files of `volume`. `random` generates ticket names, and must not repeat a
-    /// value within one owner epoch.
+    /// Manages the owned files of `volume`. `random` generates temp file names, and must not repeat
+    /// a value within one owner epoch.
     pub fn new(volume: Arc<dyn Volume>, random: Arc<dyn Random>) -> Self {
         Self {
             volume,

@@ -1,9 +1,10 @@
-//! Deleting a target whose name may be reused (`INV-V1`).
+//! Deletes a file (`target`) whose name may be reused, from an *area*: a set of shared files that
+//! another broker may take over at any time (`INV-V1`).
 //!
 //! An unlink cannot be fenced: a file server may execute it arbitrarily late, even after a new
 //! owner has rewritten the target. The owner therefore first writes an *intent*, the owned file
 //! `x-<epoch>-<target>`. A fenced owner cannot create one, and a new owner finds them all because
-//! it lists the area after its second sweep. The intent is durably removed once the unlink has
+//! it lists the area after fencing is complete. The intent is durably removed once the unlink has
 //! returned. Only then may the target be written again.
 //!
 //! If a new owner finds an intent, or the outcome of an unlink is unknown, the unlink may still be
@@ -37,9 +38,9 @@ impl Claim {
         Ok(!condemned.is_empty() && condemned.contains(&target_name(target)))
     }
 
-    /// Unlinks `target` and its mark, so that it reads as never written. Its content must be
-    /// obsolete, and no other operation on it may run concurrently. It may be written again after
-    /// this returns `Ok`.
+    /// Unlinks `target` and the *mark* file that records its existence, so that it reads as never
+    /// written. Its content must be obsolete, and no other operation on it may run concurrently. It
+    /// may be written again after this returns `Ok`.
     ///
     /// # Errors
     /// `Stale`: the area has another owner, and nothing was unlinked. `NotApplied`: nothing was
@@ -48,6 +49,7 @@ impl Claim {
         let epoch = self.area().epoch_text(self.epoch());
         let name = intent_name(&epoch, &target_name(target));
         let intent = self.area().dir().join(&name);
+        // Only tests skip the intent, as a deliberate bug.
         if !planted(Fault::RemovalNotAnnounced) {
             match self.put(&intent, path_bytes(target)).await {
                 Err(OwnedError::MaybeApplied(error)) => {
@@ -74,6 +76,7 @@ impl Claim {
     /// Removes the mark before the target, so that a crash never makes the target look lost.
     pub(super) async fn unlink(&self, target: &VolumePath) -> Result<(), VolumeError> {
         self.marked.lock().remove(target);
+        // Also remove the target's previous version, if it was kept for reuse.
         if let Some(spare) = self.take_spare(target) {
             self.discard(&spare).await;
         }
@@ -99,7 +102,7 @@ impl Claim {
     }
 
     /// Loads the condemned targets and condemns every target that has an intent. `names` must have
-    /// been listed after the second sweep.
+    /// been listed after the takeover has fenced all earlier owners.
     pub(super) async fn load_condemned(&self, names: &[DirEntry]) -> Result<(), OwnedError> {
         let condemned = names
             .iter()

@@ -1,7 +1,8 @@
-//! Replacing a file that changes often: the replaced file becomes the next ticket, a *spare*.
+//! A faster atomic replace for a shared file that changes often. The temp file is exchanged with
+//! its target, and the replaced file is kept as a *spare*: the temp file of the next write.
 //!
 //! Overwriting a file costs half as much as creating one and freeing another. A spare is fenced
-//! like any ticket: it exists before the ownership check, and a new owner unlinks it. It is
+//! like any temp file: it exists before the ownership check, and a new owner unlinks it. It is
 //! overwritten only after the directory sync that made its replacement durable, and only if no
 //! reader can still see it. After any failure it is unlinked, so a retry never reuses its name.
 
@@ -13,12 +14,12 @@ use super::claim::Ticket;
 use super::{Claim, OwnedError};
 use crate::volume::{VolumeFile, VolumePath};
 
-/// The most spares of one area.
+/// Maximum number of spares per [`Claim`], a broker's handle to a set of files that it owns.
 const SPARES_MAX: usize = 16;
 
 impl Claim {
-    /// Like [`Claim::replace`], but faster where the volume can reuse files. It may leave the
-    /// previous content in the area's directory until the next takeover.
+    /// Like [`Claim::replace`], but faster where the file system can reuse files. It may leave the
+    /// previous content in a temp file until the next takeover.
     ///
     /// # Errors
     /// As for [`Claim::replace`].
@@ -41,10 +42,11 @@ impl Claim {
                 return Err(error);
             }
         }
+        // Record that the target exists, so that its loss is detected.
         self.mark(target).await.map_err(OwnedError::MaybeApplied)
     }
 
-    /// The target's spare if it can be overwritten with `len` bytes, or else a new ticket.
+    /// The target's spare if it can be overwritten with `len` bytes, or else a new temp file.
     async fn ticket_for(
         &self,
         target: &VolumePath,
@@ -59,14 +61,15 @@ impl Claim {
         self.new_ticket(false).await
     }
 
-    /// Makes the ticket the target, durably. Returns whether its name now holds the replaced file.
+    /// Makes the temp file the target, durably. Returns whether its name now holds the replaced
+    /// file.
     async fn publish(&self, ticket: &Ticket, target: &VolumePath) -> Result<bool, OwnedError> {
         let kept = match self.volume().swap(&ticket.path, target).await {
             Ok(kept) => kept,
             Err(error) if error.is_not_found() && self.check().await == Err(OwnedError::Stale) => {
                 return Err(OwnedError::Stale);
             }
-            // A swap may keep the ticket's name, so its existence does not show the outcome.
+            // A swap may keep the temp file's name, so its existence does not show the outcome.
             Err(error) => return Err(OwnedError::MaybeApplied(error)),
         };
         let synced = self.files.sync_dir(&target.parent()).await;

@@ -1,7 +1,9 @@
-//! Takeover of an area, which fences all previous owners (`INV-V1`).
+//! Takeover of an *area*, a set of shared files with one owner at a time (`INV-V1`). Owners write
+//! by renaming temp files, so unlinking (*sweeping*) those fences all previous owners.
 //!
-//! The new owner creates its claim file, writes a ticket for `current.json`, and stops if it sees a
-//! higher claim. It then sweeps older tickets, renames its own into place, and sweeps again.
+//! The new owner claims its epoch by creating `own-<epoch>`, writes a temp file for the owner
+//! record `current.json`, and stops if it sees a higher claim. It then sweeps, renames its record
+//! into place, and sweeps again for the writes that began under the old record.
 
 use super::area::{claim_epoch, ticket_epoch};
 use super::claim::{Claim, Ticket};
@@ -15,11 +17,11 @@ const CLAIM_TRIES: u32 = 64;
 
 impl OwnedFiles {
     /// Takes over `area` for `owner.epoch`. On success, no write of a lower epoch can take effect,
-    /// and the area's targets may be read. After an error, the same instance may retry with the
-    /// same epoch, once the previous attempt's handle is no longer in use.
+    /// and the area's files may be read. After an error, the same instance may retry with the same
+    /// epoch, once the previous attempt's handle is no longer in use.
     ///
-    /// Use it for transaction slots, group slots and shards, and [`OwnedFiles::claim_next`] for the
-    /// other areas.
+    /// Use it where the controller assigns the epoch, and [`OwnedFiles::claim_next`] where the
+    /// epoch is a counter.
     ///
     /// # Errors
     /// `Stale` if a higher epoch claimed the area or, where the epoch is a counter, this number is
@@ -133,19 +135,21 @@ impl OwnedFiles {
             .await
         {
             Ok(()) => {}
-            // A higher epoch swept the ticket, or a restarted NFS server got the request twice.
+            // A higher epoch swept the temp file, or a restarted NFS server got the request twice.
             Err(error) if error.is_not_found() => {
                 self.list_unless_superseded(&claim).await?;
                 return Err(OwnedError::MaybeApplied(error));
             }
             Err(error) => return Err(claim.rename_failed(&ticket, error).await),
         }
+        // Only tests skip the second sweep, as a deliberate bug.
         if !planted(Fault::NoSecondSweep) {
             names = self.list_area(&claim).await?;
             if self.sweep(&claim, &names, None).await? {
-                // A listed ticket may have been renamed before its unlink, so list again.
+                // A listed temp file may have been renamed before its unlink, so list again.
                 names = self.list_area(&claim).await?;
             }
+            // Ban the file names that a previous owner may still be unlinking.
             claim.load_condemned(&names).await?;
         }
         self.remove_obsolete(&claim, &names).await;
@@ -173,8 +177,8 @@ impl OwnedFiles {
         names.map_err(OwnedError::NotApplied)
     }
 
-    /// Unlinks the tickets of lower epochs and of this epoch's earlier attempts, except `own`.
-    /// Returns whether there were any.
+    /// Unlinks the temp files of lower epochs and of this epoch's earlier attempts, except
+    /// `own_temp`. Returns whether there were any.
     async fn sweep(
         &self,
         claim: &Claim,

@@ -1,4 +1,5 @@
-//! An open file of the real volume.
+//! An open file in the data directory: positioned reads, vectored writes, syncs and preallocation.
+//! Every call blocks the thread that polls it.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -13,10 +14,10 @@ use super::{blocking, error};
 use crate::volume::range::OpenFile;
 use crate::volume::{FileRange, VolumeError, VolumeFile, VolumeFuture, VolumePath, system};
 
-/// The most bytes of one write call. Buffered writes of 512 KiB and more fall into a slow mode of
-/// the page cache (large folios) on some kernels.
+/// Maximum bytes per write call. Buffered writes of 512 KiB and more fall into a slow mode of the
+/// page cache (large folios) on some kernels.
 const WRITE_CALL_BYTES: usize = 256 * 1024;
-/// The most buffers of one write call: Linux's `IOV_MAX`.
+/// Maximum buffers per write call: Linux's `IOV_MAX`.
 const WRITE_CALL_PARTS: usize = 1024;
 
 /// An open file of a [`super::PosixVolume`].
@@ -93,7 +94,7 @@ impl PosixFile {
     }
 }
 
-/// The buffers for the next write call, starting at byte `within` of the first part.
+/// The buffers for the next write call, starting at byte `position` of the first part.
 fn next_call(parts: &[Bytes], mut within: usize) -> SmallVec<[IoSlice<'_>; 64]> {
     let mut slices = SmallVec::new();
     let mut budget = WRITE_CALL_BYTES;
@@ -137,6 +138,7 @@ impl VolumeFile for PosixFile {
         })
     }
 
+    /// Like `allocate`, but takes the disk space on every file system.
     fn occupy(&self, len: u64) -> VolumeFuture<'_, ()> {
         blocking(move || {
             let occupied = match system::reserve(&self.file.fd, len.max(1)) {

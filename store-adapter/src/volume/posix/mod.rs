@@ -1,4 +1,4 @@
-//! The production volume: a directory on a mounted file system.
+//! The production [`Volume`]: the brokers' data directory, on a local or network file system.
 //!
 //! Each system call runs when its future is polled, and blocks the polling thread. Debug builds
 //! panic if such a future is polled inside a tokio runtime.
@@ -31,7 +31,7 @@ const READ_ATTEMPTS: u32 = 8;
 #[derive(Debug)]
 pub struct PosixVolume {
     root: PathBuf,
-    /// Whether the file system is one on which replaced files are reused.
+    /// Whether replaced files are overwritten by later writes, which is faster than creating files.
     #[cfg(target_os = "linux")]
     reuses: bool,
     #[cfg(target_os = "linux")]

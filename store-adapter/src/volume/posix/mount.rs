@@ -1,8 +1,9 @@
-//! The type and options of the mount that holds a directory.
+//! Reads the type and options of the mount that holds the data directory, to detect NFS settings
+//! that break fencing or delay a failover.
 
 use std::path::Path;
 
-/// Only recent kernels have it.
+/// Whether the NFS client requests directory delegations. Only recent kernels have this file.
 const DIRECTORY_DELEGATIONS: &str = "/sys/module/nfsv4/parameters/directory_delegations";
 
 /// An entry of Linux's mount table.
@@ -26,6 +27,8 @@ impl Mount {
 
     fn find(table: &str, dir: &Path) -> Option<Self> {
         let mounts = table.lines().filter_map(|line| {
+            // The fields are the device, the mount point with spaces escaped, the type and the
+            // options.
             let mut fields = line.split(' ').skip(1);
             let point = fields.next()?.replace("\\040", " ");
             let (kind, options) = (fields.next()?.to_owned(), fields.next()?.to_owned());

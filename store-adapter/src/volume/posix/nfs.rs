@@ -1,4 +1,5 @@
-//! How names are resolved and files are opened on Linux's NFS client.
+//! Resolves paths and opens files on Linux's NFS client, with few lookup requests and without
+//! delegations, which would delay a failover.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
@@ -36,7 +37,8 @@ impl Directories {
         Ok(Some(Self { root, cached }))
     }
 
-    /// NFS keeps a directory's locks on the client, so only users of this mount contend.
+    /// Returns `false` if another broker uses this directory through the same mount. NFS keeps a
+    /// directory's locks on the client, so other mounts do not contend.
     pub(super) fn reserve_mount(&self) -> bool {
         let locked = rustix::fs::flock(&self.root, FlockOperation::NonBlockingLockExclusive);
         locked != Err(Errno::WOULDBLOCK)
@@ -75,6 +77,7 @@ impl Directories {
 /// died. From NFS 4.1 on, the client declines one for `O_DIRECT`.
 pub(super) fn open(dir: BorrowedFd<'_>, name: &Path, flags: OFlags, mode: Mode) -> Result<OwnedFd> {
     let fd = rustix::fs::openat(dir, name, flags | OFlags::DIRECT, mode)?;
+    // Clear `O_DIRECT` again, so that I/O is buffered.
     rustix::fs::fcntl_setfl(&fd, flags)?;
     // Read-ahead in flight would keep the name in use after the file is closed.
     rustix::fs::fadvise(&fd, 0, None, Advice::Random)?;

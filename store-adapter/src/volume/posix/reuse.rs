@@ -1,4 +1,5 @@
-//! Linux system calls for overwriting a replaced file without affecting any reader.
+//! Linux system calls for reusing a replaced file as the next temporary file, without affecting any
+//! reader. For state that is rewritten often, this is cheaper than creating and freeing files.
 
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::Path;
