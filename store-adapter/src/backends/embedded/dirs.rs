@@ -1,4 +1,5 @@
-//! The directories of a shard on the volume.
+//! The directories of a shard (a set of partitions that share one writer), relative to the root of
+//! the data volume. Both the journal and kv stores use them, so each can detect the other's files.
 
 use crate::ids::ShardId;
 use crate::volume::VolumePath;

@@ -1,4 +1,4 @@
-//! Converts volume errors to store errors.
+//! Converts errors from file I/O on the data volume to the errors that a log store returns.
 
 use crate::store::StoreError;
 use crate::volume::VolumeError;
@@ -13,7 +13,8 @@ pub(crate) fn volume_error(error: &VolumeError) -> StoreError {
     }
 }
 
-/// Converts an error on an owned file to a store error.
+/// Converts an error on a file that only its current owner may change. `Stale` means that a newer
+/// owner has taken over, and `Damaged` that the file is corrupt.
 pub(crate) fn owned_error(error: &OwnedError) -> StoreError {
     match error {
         OwnedError::Stale => StoreError::Fenced,

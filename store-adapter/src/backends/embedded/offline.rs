@@ -1,4 +1,5 @@
-//! The results of inspecting a stopped store: its logs, its files and any problems found.
+//! What the inspection commands report about a stopped broker's store: its partition logs, its
+//! files in the data directory (the volume), and any problems found.
 
 use crate::ids::{LeaderEpoch, LogId};
 use crate::store::{Bounds, StoreError};
@@ -18,7 +19,7 @@ pub struct OfflineLog {
     pub last_epoch: Option<LeaderEpoch>,
     /// Approximate size in bytes from the log start offset on.
     pub bytes: u64,
-    /// The error that would keep the log offline, if any.
+    /// The corruption error that would keep the log offline, if any.
     pub damaged: Option<StoreError>,
 }
 
@@ -29,7 +30,7 @@ pub struct OfflineFile {
     pub path: String,
     /// Valid length in bytes, including the footer.
     pub bytes: u64,
-    /// Whether it ends with a footer.
+    /// Whether it ends with its index, which is written when a file is closed cleanly.
     pub footer: bool,
     /// Approximate bytes of live data.
     pub needed: u64,

@@ -1,4 +1,5 @@
-//! The bounded command queue of a shard's writer.
+//! The bounded command queue of a shard's writer: the one task that writes a set of partition logs,
+//! and combines their queued commands into group commits.
 //!
 //! A command is accepted while fewer than `max_bytes` are queued, and otherwise rejected with
 //! [`StoreError::Unavailable`], so the queue can exceed the limit by one command. Close commands
@@ -24,20 +25,21 @@ pub(crate) type Reply<T> = oneshot::Sender<Result<T, StoreError>>;
 /// A request to the writer.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// Apply a group of appends and trims atomically.
+    /// Apply appends and trims (advances of a log start offset) atomically.
     Group(Vec<Op>, Reply<()>),
-    /// Create a log.
+    /// Create a log, with its topic's name.
     Create(LogId, String, Reply<()>),
     /// Delete the logs of a topic.
     Delete(Uuid, Reply<()>),
     /// Acquire a log for a leader epoch, fencing older epochs.
     Acquire(LogId, LeaderEpoch, Reply<LogState>),
-    /// Replace stored batches.
+    /// Replace stored batches with their compacted versions (kv store only).
     #[cfg(feature = "sled")]
     Replace(Box<crate::backends::kv::Replace>, Reply<()>),
-    /// Close the current file and start the next one.
+    /// Close the active journal file and start the next one.
     Roll(Reply<()>),
-    /// Take a reference on a closed file, so that it is not deleted during a merge.
+    /// Take a reference on a closed file, so that it is not deleted while others are merged into
+    /// it.
     Retain(FileId, Reply<()>),
     /// Release that reference and apply the merge's result.
     ApplyMerge(MergeResult, Reply<()>),

@@ -1,4 +1,5 @@
-//! The shards of an embedded store, and how calls reach their writers' queues.
+//! Routes the journal and kv stores' writes to the right shard. A shard is a set of partition logs
+//! with one writer task, which takes its commands from a queue.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,6 +35,7 @@ pub(crate) async fn call_writer<T>(
 ) -> Result<T, StoreError> {
     let (reply, outcome) = oneshot::channel();
     shard.queue().push(command(reply));
+    // A writer that stopped without replying may still have applied the command.
     outcome
         .await
         .unwrap_or(Err(StoreError::Uncertain { fenced: false }))
@@ -111,6 +113,7 @@ impl<S: QueuedShard> Shards<S> {
         self.0.read().get(&id).cloned().ok_or_else(not_open)
     }
 
+    /// Fails with the reason unless the shard is open.
     pub(crate) fn check(&self, id: ShardId) -> Result<(), StoreError> {
         self.get(id)?.queue().closed().map_or(Ok(()), Err)
     }
@@ -136,6 +139,7 @@ impl<S: QueuedShard> Shards<S> {
         .await
     }
 
+    /// Deletes a topic's logs. Its partitions may be in any shard, so every writer is called.
     pub(crate) async fn delete(&self, topic: Uuid) -> Result<(), StoreError> {
         let shards: Vec<Arc<S>> = self.0.read().values().cloned().collect();
         for shard in shards {

@@ -1,7 +1,8 @@
-//! A shard's table of logs (its *catalogue*): each log's name, offsets and leader epoch.
+//! The catalogue: the name, offsets and leader epoch of each partition log in one journal.
 //!
-//! This module does no I/O. The writer stages changes here and applies them once they are durable,
-//! and recovery rebuilds the table by replaying group commits.
+//! This module does no I/O. The writer stages changes here and applies them once they are durable.
+//! Recovery rebuilds the catalogue from the journal's entries (frames): a checkpoint, which is a
+//! full copy, and the group commits after it.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
@@ -95,10 +96,10 @@ impl Entry {
     }
 }
 
-/// The logs of a shard.
+/// The logs of one journal.
 pub(crate) type Table = BTreeMap<LogId, Entry>;
 
-/// An undo record: a log's previous value in [`Staged`].
+/// An undo record: a log's previous value in [`StagedChanges`].
 #[derive(Debug)]
 enum Undo {
     /// The log had no staged change.
@@ -110,12 +111,12 @@ enum Undo {
     Changed(Option<Entry>),
 }
 
-/// An overlay of changes to a [`Table`] that are not durable yet. Changes are staged in *groups*,
-/// each of which is kept or undone as a whole.
+/// An overlay of changes to a [`Catalogue`] that are not durable yet. The changes of each writer
+/// command are accepted or undone as a whole.
 #[derive(Debug, Default)]
 pub(crate) struct Staged {
     changed: BTreeMap<LogId, Option<Entry>>,
-    /// The undo log for the current group.
+    /// The undo log for the current command.
     undo: Vec<(LogId, Undo)>,
 }
 
@@ -129,7 +130,7 @@ impl Staged {
     }
 
     /// Returns the log's staged entry. Change only its bounds and epochs, because
-    /// [`Staged::undo_group`] restores only those.
+    /// [`StagedChanges::undo_command`] restores only those.
     pub(crate) fn change(&mut self, table: &Table, log: LogId) -> Result<&mut Entry, StoreError> {
         let (changed, before) = match self.changed.entry(log) {
             MapEntry::Occupied(occupied) => {
@@ -154,12 +155,12 @@ impl Staged {
         self.undo.push((log, before));
     }
 
-    /// Accepts the current group of changes.
+    /// Accepts the current command's changes.
     pub(crate) fn keep_group(&mut self) {
         self.undo.clear();
     }
 
-    /// Rolls back the current group of changes.
+    /// Rolls back the current command's changes.
     pub(crate) fn undo_group(&mut self) {
         while let Some((log, before)) = self.undo.pop() {
             match before {
@@ -204,10 +205,11 @@ impl Staged {
     }
 }
 
-/// Rebuilds the table from group commits. An inconsistency marks only the affected logs as corrupt.
+/// Rebuilds the catalogue from group commits. An inconsistency marks only the affected logs as
+/// corrupt.
 #[derive(Debug)]
 pub(crate) struct Replay {
-    /// The table as replayed so far.
+    /// The catalogue as replayed so far.
     pub(crate) table: Table,
     /// Logs whose last batches may be lost, with the error to report unless a later frame confirms
     /// their end offset.
@@ -218,7 +220,7 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// Starts with an empty table.
+    /// Starts with an empty catalogue.
     pub(crate) fn new() -> Self {
         Self {
             table: Table::new(),
@@ -248,6 +250,7 @@ impl Replay {
                     self.suspects.remove(log);
                 }
             }
+            // The commit frame, which lists the logs written, is lost: any log may be affected.
             (None, Some(at)) => {
                 let why = format!("batches may have been lost at byte {at}");
                 for log in self.table.keys() {
@@ -258,7 +261,7 @@ impl Replay {
         }
     }
 
-    /// Returns the table, with the logs that may have lost batches marked as corrupt.
+    /// Returns the catalogue, with the logs that may have lost batches marked as corrupt.
     pub(crate) fn finish(mut self) -> Table {
         for (log, error) in self.suspects {
             if let Some(entry) = self.table.get_mut(&log) {
@@ -281,6 +284,7 @@ impl Replay {
                 self.suspects.remove(&log);
             }
             Kind::Append => self.append(frame, path),
+            // A new leader epoch acquired the log.
             Kind::Fence => {
                 if let Some(entry) = self.table.get_mut(&log) {
                     entry.epoch = entry.epoch.max(Some(frame.epoch));
@@ -311,12 +315,14 @@ impl Replay {
         }
     }
 
+    /// Collects a checkpoint's frames, and replaces the catalogue after the last one. In these
+    /// frames, `base` is the frame's index and `last_delta` the number that follow.
     fn checkpoint(&mut self, frame: &Frame, mut payload: &[u8]) {
         if frame.base == 0 {
             self.parts.clear();
             self.parts_seen = 0;
         } else if frame.base != self.parts_seen {
-            // An earlier frame of this checkpoint is lost, so the table would be missing logs.
+            // An earlier frame of this checkpoint is lost, so logs would be missing.
             self.parts_seen = 0;
             return;
         }

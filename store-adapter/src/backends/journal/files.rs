@@ -1,7 +1,8 @@
-//! The registry of closed journal files, with bounded caches of open handles and file indexes.
+//! The registry of closed journal files, with bounded caches of open handles and file indexes. An
+//! index lists each partition's byte ranges (extents), and is normally stored in the file's footer.
 //!
-//! A rewrite replaces a file under the same name. The caches are therefore keyed by version, and
-//! readers use a pinned handle of the old version during the replacement.
+//! A rewrite replaces a file with a smaller copy under the same name. The caches are therefore
+//! keyed by version, and readers use a pinned handle of the old version during the replacement.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -123,7 +124,7 @@ impl<T: Clone> Lru<T> {
     }
 }
 
-/// The files of all open shards.
+/// The files of all open shards. Each shard has its own journal.
 #[derive(Debug)]
 pub(crate) struct Files {
     volume: Arc<dyn Volume>,
@@ -154,7 +155,7 @@ impl Files {
         }
     }
 
-    /// The volume.
+    /// The file system that holds the journals.
     pub(crate) fn volume(&self) -> &Arc<dyn Volume> {
         &self.volume
     }
@@ -169,7 +170,7 @@ impl Files {
         &self.counters
     }
 
-    /// The local index.
+    /// The broker-local database that caches the indexes of files without a footer.
     pub(crate) fn local(&self) -> &Arc<dyn IndexStore> {
         &self.index
     }
@@ -223,7 +224,7 @@ impl Files {
     }
 
     /// Pins a handle of the current version for readers, before a rewritten copy replaces the file.
-    /// Until [`Files::swap_done`], [`Files::swap_in_doubt`] or [`Files::swap_failed`] ends the
+    /// Until [`Self::swap_done`], [`Self::swap_in_doubt`] or [`Self::swap_failed`] ends the
     /// replacement, any deletion of the file is deferred to the caller.
     pub(crate) async fn begin_swap(&self, id: FileId) -> Result<(), VolumeError> {
         let opened = self.opened(id).await?;
@@ -372,7 +373,7 @@ impl Files {
         self.open.lock().get(version).ok_or(version)
     }
 
-    /// Marks newly committed frames of the current file as verified at `now`, so that they can be
+    /// Marks newly committed frames of the active file as verified at `now`, so that they can be
     /// sent without being read back (INV-S4).
     pub(crate) fn mark_written(&self, id: FileId, frames: &[(Frame, u64)], now: Duration) {
         let version = (id, self.version(id).0);
@@ -384,7 +385,7 @@ impl Files {
         }
     }
 
-    /// Discards the current file's record of verified frames, after a failed write or sync.
+    /// Discards the active file's record of verified frames, after a failed write or sync.
     pub(crate) fn clear_marks(&self, id: FileId) {
         let version = (id, self.version(id).0);
         let opened = self.open.lock().get(version);

@@ -1,16 +1,16 @@
-//! The `sled:` store: record batches in a journal on the volume, and a local index that can be
-//! rebuilt from the journal at any time.
+//! The `sled:` store: record batches in an append-only journal in the shared data directory (the
+//! volume), and a broker-local sled index that can be rebuilt from the journal at any time.
 //!
-//! A shard is a directory of journal files, with one owner at a time and one writer task. The
-//! writer performs group commits (*rounds* in the configuration and counters). It takes the
-//! commands queued during the previous fdatasync, writes their frames, syncs once, and checks that
-//! it still owns the shard. Only then does it publish and acknowledge them. A *log* is one
-//! partition's data in a shard. The byte layout is in docs/journal-format.md.
+//! A shard is a directory of journal files that many partitions' logs share, with one owner at a
+//! time and one writer task. The writer performs group commits (`round` in public field names). It
+//! takes the commands queued during the previous fdatasync, writes them, syncs once, and checks
+//! that it still owns the shard. Only then does it publish and acknowledge them. The byte layout is
+//! in docs/journal-format.md.
 //!
 //! | module | job |
 //! |---|---|
 //! | `store`, `offline` | entry points: the running store, and read-only inspection |
-//! | `shard`, `shard_task`, `catalog` | a shard's shared state, its task and its catalog of logs |
+//! | `shard`, `shard_task`, `catalogue` | a shard's shared state, its task and its table of logs |
 //! | `files` | the registry of closed files, with cached handles and indexes |
 //! | `format` | the on-disk format |
 //! | `write` | the writer and its group commits |
@@ -103,7 +103,7 @@ impl JournalCounters {
 /// Configuration of a journal store.
 #[derive(Debug, Clone)]
 pub struct JournalConfig {
-    /// The broker that claims the shards.
+    /// This broker's ID, recorded as the owner of the shards that it opens.
     pub broker: BrokerId,
     /// When a commit is acknowledged.
     pub flush: FlushPolicy,

@@ -1,8 +1,9 @@
-//! Read-only inspection of a shard, for tools that run while no broker does.
+//! Read-only inspection of a shard (one journal and the partition logs in it), for tools that run
+//! while no broker does.
 //!
-//! It uses the recovery code, but does not claim the shard or seal, sync or create any file. If a
-//! broker writes to the shard meanwhile, the result is not a consistent snapshot, and a file may be
-//! deleted before it is read.
+//! It uses the recovery code, but does not take ownership of the shard, or write or sync any file.
+//! If a broker writes to the shard meanwhile, the result is not a consistent snapshot, and a file
+//! may be deleted before it is read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ pub struct OfflineShard {
     file_reports: Vec<(FileId, OfflineFile)>,
 }
 
-/// The shards of a volume, in order.
+/// The shards in the data directory `volume`, in order.
 ///
 /// # Errors
 /// When the directory can't be read.
@@ -79,7 +80,7 @@ impl OfflineShard {
         let counters = Arc::new(JournalCounters::default());
         let files = Files::new(Arc::clone(&volume), index, counters);
         let ids = list(&volume, shard).await?;
-        // The lengths at which journal files were sealed.
+        // Each file's valid length, as recorded by the last recovery.
         let seals = read_seals(&volume, shard).await?;
         let sources = open_sources(&volume, &ids, &seals, &BTreeMap::new()).await?;
         // Replay starts at the newest file with an intact checkpoint of the shard's logs.
@@ -119,6 +120,7 @@ impl OfflineShard {
         mut indexes: BTreeMap<LogId, LogIndex>,
     ) -> Self {
         let refs = index_logs(shard, &mut table, &scans, &mut indexes);
+        // A `Log` must refer to a shard, although this one has no writer.
         let closed = Arc::new(Shard {
             id: shard,
             queue: Queue::new(0),

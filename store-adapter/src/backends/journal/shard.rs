@@ -1,4 +1,5 @@
-//! The state that a shard's writer shares with other tasks: its queues and its published logs.
+//! A shard is one journal, shared by many partition logs. This is the state that its writer task
+//! shares with other tasks: its request queues, and each log's committed offsets and index.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ pub(crate) struct Shard {
     pub(crate) id: ShardId,
     /// Commands for the writer. Closing this queue closes the shard.
     pub(crate) queue: Queue,
-    /// Compaction requests for the rewriter.
+    /// Compaction requests for the background task that rewrites closed files.
     pub(crate) compactions: CompactionQueue,
 }
 

@@ -1,4 +1,5 @@
-//! The I/O task of one shard, from recovery until it is closed.
+//! The I/O task of one shard (a journal shared by many partitions), from recovery until it is
+//! closed. File calls block, so both recovery and the writer run on this task.
 
 use std::sync::Arc;
 
@@ -11,8 +12,8 @@ use crate::ids::OwnerEpoch;
 use crate::store::ShardInfo;
 use crate::volume::owned::OwnedFiles;
 
-/// Recovers a shard, sends the result to `opened`, and runs its writer and rewriter until the shard
-/// is closed.
+/// Takes over the shard, fencing owners older than `owner_epoch`, recovers it and sends the result
+/// to `reply`. Then runs the writer, and the rewriter that reclaims disk space, until it is closed.
 pub(super) async fn run_shard(
     mut deps: WriterDeps,
     owned: OwnedFiles,
@@ -21,6 +22,7 @@ pub(super) async fn run_shard(
     opened: Reply<ShardInfo>,
 ) {
     deps.fit_files_to_volume().await;
+    // After a failed write, a file's committed length may be known only to this process.
     let committed_lens = deps.committed_lens.lock().clone();
     let (runtime, shard_id) = (Arc::clone(&deps.env.runtime), shard.id);
     let request = OpenRequest {

@@ -1,4 +1,6 @@
-//! [`LogStore`] over the journals of a volume.
+//! The journal implementation of [`LogStore`]. Partition logs are grouped into shards, each with
+//! one journal in the data directory (the volume). File calls block, so this module only routes:
+//! writes to the shard's writer task, and reads to a small pool of reader tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,12 +41,14 @@ const READERS: usize = 2;
 pub struct JournalStore {
     env: Env,
     config: JournalConfig,
+    /// Takes ownership of shards, which fences their earlier owners.
     owned: OwnedFiles,
     files: Arc<Files>,
     registry: Arc<Registry>,
     shards: Shards<Shard>,
     /// Each shard's writer task, if started. The inner lock serializes opening and closing a shard.
     tasks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Option<Task>>>>>,
+    /// The valid length of each file with a failed write, for when its shard is reopened.
     committed_lens: Arc<Mutex<BTreeMap<FileId, u64>>>,
     readers: Vec<mpsc::Sender<reader::Job>>,
     next_reader: AtomicUsize,
@@ -118,6 +122,7 @@ impl JournalStore {
             .ok_or_else(|| self.shards.unknown_log())
     }
 
+    /// Stops any earlier writer of the shard, starts its tasks, and waits for recovery.
     async fn open(&self, id: ShardId, owner: OwnerEpoch) -> Result<ShardInfo, StoreError> {
         let lock = Arc::clone(self.tasks.lock().entry(id).or_default());
         let mut writer = lock.lock().await;
@@ -129,6 +134,7 @@ impl JournalStore {
         }
         let shard = Arc::new(Shard::new(id, self.config.queue_bytes));
         let (jobs, queue) = mpsc::channel(housekeeping::JOBS_MAX);
+        // The first checkpoint of the local index cannot be incremental.
         let needs_full = Arc::new(AtomicBool::new(true));
         let (files, clock) = (Arc::clone(&self.files), Arc::clone(&self.env.clock));
         let housekeeping = Box::pin(housekeeping::run(
@@ -187,6 +193,7 @@ impl JournalStore {
         Ok(())
     }
 
+    /// Queues the compaction of a log and waits for its result.
     async fn rewrite_log(&self, rewrite: Rewrite) -> Result<Rewritten, StoreError> {
         let log = self.log(rewrite.log)?;
         log.check()?;
@@ -284,6 +291,7 @@ impl LogStore for JournalStore {
         Box::pin(self.read_all(id, range))
     }
 
+    /// Like `read`, but `max_bytes` also applies to the first batch.
     fn read_within(
         &self,
         id: LogId,
@@ -301,14 +309,17 @@ impl LogStore for JournalStore {
         Box::pin(self.read_all(id, range))
     }
 
+    /// Streams the logs by scanning the files that many of them share.
     fn read_through(&self, logs: &[(LogId, i64)]) -> Option<mpsc::Receiver<LogBatches>> {
         self.read_bulk(logs, Demand::has_many_logs)
     }
 
+    /// Streams the logs by scanning the files that they largely fill.
     fn read_dense(&self, logs: &[(LogId, i64)]) -> Option<mpsc::Receiver<LogBatches>> {
         self.read_bulk(logs, Demand::is_dense)
     }
 
+    /// Reads for a Fetch response, so batches may be returned as file ranges (zero-copy).
     fn pass_on(&self, id: LogId, params: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {
         let range = ReadRange {
             from: params.from,
@@ -334,6 +345,7 @@ impl LogStore for JournalStore {
         })
     }
 
+    /// Lists offset ranges with their sizes and timestamps, for retention.
     fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
         Box::pin(async move {
             let log = self.log(id)?;
@@ -343,6 +355,7 @@ impl LogStore for JournalStore {
         })
     }
 
+    /// Lists coarser ranges, which need no I/O: each closed file is one range.
     fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
         let log = self.registry.get(id)?;
         log.check().ok()?;
@@ -358,6 +371,7 @@ impl LogStore for JournalStore {
         Some(size)
     }
 
+    /// The offset below which the log is in closed files, and so can be compacted without a roll.
     fn settled(&self, id: LogId) -> Option<i64> {
         let log = self.registry.get(id)?;
         log.check().ok()?;

@@ -1,12 +1,12 @@
-//! Log compaction. Filters about 1 MiB of a log's batches at a time, and replaces them with the
-//! result in one group commit.
+//! Log compaction for the kv store, which has one database entry per batch. Each *step* filters
+//! about 1 MiB of a log's batches, and replaces them with the result in one group commit.
 //!
 //! A log's entries cover its offsets without gaps, even after compaction: the entry of the next
 //! surviving batch is keyed by the first removed offset, and the batch's own bytes hold its real
-//! base offset. If no batch of the part survives after a removed one, the last removed batch stays
+//! base offset. If no batch of the step survives after a removed one, the last removed batch stays
 //! as an empty batch without a producer. The last batch of a log is never changed.
 //!
-//! A part is read concurrently with the writer, which rejects the replacement if the log was
+//! A step reads concurrently with the writer, which rejects the replacement if the log was
 //! compacted in between.
 
 use bytes::Bytes;
@@ -26,12 +26,12 @@ use crate::store::{Bounds, LogStore, Op, Retained, Rewrite, Rewritten, StoreErro
 /// Approximate size of the batches filtered in one step.
 const PART_BYTES: u64 = 1 << 20;
 
-/// The result of filtering one part of a log.
+/// The result of one step's filtering.
 #[derive(Debug)]
 struct FilteredPart {
     /// The replacement to commit; `None` if nothing changed.
     replace: Option<Replace>,
-    /// The offset after the last filtered batch, or the part's first offset if there was none.
+    /// The offset after the last filtered batch, or the step's first offset if there was none.
     next: i64,
     bytes_before: u64,
     bytes_after: u64,
@@ -40,14 +40,16 @@ struct FilteredPart {
 /// A run of consecutive removed batches.
 struct RemovedRun {
     base: i64,
+    /// The first batch's cumulative byte position in the log, which the replacement inherits.
     bytes_before: u64,
     last: BatchMeta,
+    /// The last batch's content.
     bytes: Bytes,
     count: usize,
 }
 
 impl KvStore {
-    /// See [`crate::store::LogStore::rewrite`].
+    /// Compacts a log ([`LogStore::rewrite`]). Partial progress is reported as success.
     pub(super) async fn compact(&self, rewrite: Rewrite) -> Result<Rewritten, StoreError> {
         let log = self.log(rewrite.log)?;
         let mut report = Rewritten {
@@ -93,6 +95,7 @@ impl KvStore {
                 report.upto = rewrite.upto.min(end);
                 return Ok(());
             }
+            // The compaction filter (`sieve`) decides whether to continue (`stands`).
             if !rewrite.sieve.stands() {
                 return Ok(());
             }
@@ -114,7 +117,7 @@ impl KvStore {
 }
 
 impl Reader {
-    /// Reads and filters one part of the log, starting with the batch that contains `from`.
+    /// Reads and filters one step's batches, starting with the one that contains `from`.
     fn filter_from(&self, from: i64, rewrite: &Rewrite) -> Result<FilteredPart, StoreError> {
         let bounds = self.log.bounds_for(from)?;
         self.retry_during_compaction(from, |db| self.filter_part(db, (from, bounds.end), rewrite))
@@ -140,6 +143,7 @@ impl Reader {
         let mut builder = ReplaceBuilder::default();
         for (base, meta) in &found {
             let stored = self.batch(db, *base, meta)?;
+            // `sift` returns the part of the batch to keep.
             let kept = rewrite.sieve.sift(&stored);
             builder.add(*base, meta, stored.bytes, kept);
         }
@@ -168,10 +172,11 @@ impl Reader {
     }
 }
 
-/// Collects the batches to remove from a part, and their replacements.
+/// Collects the batches that a step removes, and their replacements.
 #[derive(Default)]
 struct ReplaceBuilder {
     run: Option<RemovedRun>,
+    /// The key offset and size of each batch to remove.
     removed: Vec<(i64, u32)>,
     put: Vec<(i64, BatchMeta, Bytes)>,
     bytes_removed: u64,
@@ -208,7 +213,7 @@ impl ReplaceBuilder {
         self.put(base, before, meta, kept);
     }
 
-    /// Ends the part. If it ends with removed batches, keeps the last one as an empty batch.
+    /// Ends the step. If it ends with removed batches, keeps the last one as an empty batch.
     fn finish(&mut self) {
         let Some(run) = self.run.take() else {
             return;

@@ -1,5 +1,5 @@
-//! Wraps all of this store's calls to sled and catches its panics. The calls block, so only I/O
-//! tasks may make them.
+//! Wraps all of the kv store's calls to sled, which panics on some errors, so that a panic becomes
+//! a [`StoreError`]. The calls block, so only I/O tasks may make them.
 
 use std::fmt;
 use std::ops::RangeBounds;
@@ -132,7 +132,7 @@ impl Db {
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
-    /// Calls `take` on each entry of `range`, in key order, until it returns `false`.
+    /// Calls `visit` on each entry of `range`, in key order, until it returns `false`.
     pub(super) fn scan(
         &self,
         range: impl RangeBounds<Vec<u8>>,
@@ -165,6 +165,7 @@ impl Db {
     }
 }
 
+// Batch keys consist of the log's creation sequence number and an offset.
 impl BatchLookup for Db {
     fn floor(&self, birth: u64, offset: i64) -> Result<Option<(i64, BatchMeta)>, StoreError> {
         let range = keys::batch_prefix(birth)..=keys::batch_key(birth, offset);

@@ -1,4 +1,4 @@
-//! The encoding of the keys and values in a shard's sled tree.
+//! How the kv store encodes partition logs as the keys and values of a sled tree.
 //!
 //! Integers are big endian, so keys sort in numeric order. Every value except a batch's chunks
 //! ends with a CRC-32C of its key and content. A batch's CRC is in its `b` entry. See
@@ -7,13 +7,13 @@
 //! | key | value |
 //! |---|---|
 //! | `r` | number of the last group commit |
-//! | `c` topic, partition | a log: name, birth, bounds, epochs, byte counts |
-//! | `b` birth, base offset | a batch: last offset, times, length, bytes before it, CRC-32C |
-//! | `d` birth, base offset, piece | a chunk of a batch |
-//! | `x` birth | a deleted log whose batches are not all removed yet |
+//! | `c` topic, partition | a log: name, `creation_seq`, offsets, leader epochs, byte counts |
+//! | `b` `creation_seq`, base offset | a batch: last offset, times, length, bytes before it, CRC |
+//! | `d` `creation_seq`, base offset, chunk index | a chunk of a batch |
+//! | `x` `creation_seq` | a deleted log whose batches are not all removed yet |
 //!
-//! A log's *birth* is its creation sequence number. It keeps the leftover keys of a deleted log
-//! apart from those of a newer log with the same ID.
+//! `creation_seq` numbers the logs in order of creation. It keeps the leftover keys of a deleted
+//! log apart from those of a newer log with the same ID.
 
 use std::sync::Arc;
 
@@ -162,7 +162,7 @@ pub(super) fn batch_key(birth: u64, base: i64) -> Vec<u8> {
     key
 }
 
-/// Parses a batch's key into its log's birth and its base offset.
+/// Parses a batch's key into its log's `creation_seq` and its base offset.
 pub(super) fn parse_batch_key(key: &[u8]) -> Option<(u64, i64)> {
     let mut rest = key.strip_prefix(&[BATCHES])?;
     let parsed = (rest.try_get_u64().ok()?, rest.try_get_i64().ok()?);
@@ -185,7 +185,7 @@ pub(super) fn deleted_key(birth: u64) -> Vec<u8> {
     key
 }
 
-/// Parses a deleted log's key into its birth.
+/// Parses a deleted log's key into its `creation_seq`.
 pub(super) fn parse_deleted_key(key: &[u8]) -> Option<u64> {
     let mut rest = key.strip_prefix(&[DELETED])?;
     let birth = rest.try_get_u64().ok()?;

@@ -1,8 +1,8 @@
 //! The `sled:?layout=kv` store: keeps batches in sled itself, for small installs and comparison.
 //!
-//! A shard is one sled database with one tree, claimed by one owner and locked by one process. One
-//! writer task performs its group commits (*rounds* in the code), as in the journal store. The
-//! store works around these weaknesses of sled 0.34:
+//! A shard is one sled database with one tree, shared by many partitions, owned by one broker and
+//! locked by one process. One writer task performs its group commits (`round` in public field
+//! names), as in the journal store. The store works around these weaknesses of sled 0.34:
 //! - Its flush does not survive power loss, so every group commit ends with our own fdatasync.
 //! - It never syncs the files that hold values larger than a quarter of a segment. A leaf of up to
 //!   17 values can go there too, so segments are 16 MiB and values at most 4 KiB.
@@ -42,7 +42,7 @@ use crate::volume::{Reserve, SpaceWatch, VolumePath};
 /// The configuration of a [`KvStore`].
 #[derive(Debug, Clone)]
 pub struct KvConfig {
-    /// This broker's ID, recorded when it claims a shard.
+    /// This broker's ID, recorded as the owner of the shards that it opens.
     pub broker: BrokerId,
     /// When a commit is acknowledged.
     pub flush: FlushPolicy,
@@ -78,7 +78,7 @@ impl Default for KvConfig {
     }
 }
 
-/// The directory of a shard's database and its `rounds` file.
+/// The directory of a shard's database and its commit counter file.
 fn kv_dir(shard: ShardId) -> VolumePath {
     shard_dir(shard).join("kv")
 }

@@ -1,4 +1,5 @@
-//! Read-only access to a kv shard, for inspecting a store while no broker runs.
+//! Read-only access to a kv shard (one sled database of partition logs), for inspecting a data
+//! volume while no broker runs.
 //!
 //! sled writes to any database that it opens, so it is given a copy in a scratch directory. The
 //! copy needs as much disk space as the database.
@@ -41,6 +42,7 @@ impl OfflineKv {
     /// # Errors
     /// When the directory can't be read.
     pub async fn exists_in(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<bool, StoreError> {
+        // `rounds` is the file that counts acknowledged commits, and `db` is sled's data file.
         for (dir, name) in [(kv_dir(shard), "rounds"), (sled_dir(shard), "db")] {
             match exists(volume, &dir, name).await {
                 Ok(true) => return Ok(true),
@@ -111,6 +113,7 @@ impl OfflineKv {
         })?;
         let found = load_metadata(&db)?;
         check_no_commit_lost(shard, found.last_commit, acknowledged)?;
+        // A `Log` must refer to a shard, although this one has no writer.
         let closed = Arc::new(Shard::new(shard, 0));
         let logs = found.table.iter();
         let logs: BTreeMap<_, _> = logs

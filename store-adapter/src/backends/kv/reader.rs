@@ -1,4 +1,6 @@
-//! The read path: scans batch entries by key, then loads the chunks of the selected batches.
+//! The kv store's read path. Each batch is stored as a metadata entry and chunks of data, so a read
+//! scans the entries by offset and then loads only the selected batches. sled's calls block, so
+//! reads run on dedicated tasks.
 
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use crate::store::{Bounds, Piece, StoreError, StoredBatch};
 
 /// Capacity of a reader task's job queue.
 pub(super) const JOBS_MAX: usize = 1024;
-/// Size up to which consecutive batches are merged into one [`Piece`].
+/// Size up to which consecutive batches are merged into one [`BatchRange`].
 const PIECE_MERGE_BYTES: u64 = 64 << 10;
 
 /// A blocking read for a reader task to run.
@@ -54,7 +56,7 @@ pub(super) struct ReadRequest {
     pub(super) is_strict_limit: bool,
 }
 
-/// Reads one log. Corruption takes the shard offline.
+/// Reads one log. Corruption takes its shard, meaning every log in the database, offline.
 #[derive(Debug)]
 pub(super) struct Reader {
     /// The log.
@@ -64,7 +66,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// See [`crate::store::LogStore::read`].
+    /// Reads whole batches, from the one that contains `range.from`.
     pub(super) fn read(&self, range: ReadRequest) -> Result<Vec<StoredBatch>, StoreError> {
         let bounds = self.log.bounds_for(range.from)?;
         let upto = range.upto.min(bounds.end);
@@ -96,7 +98,7 @@ impl Reader {
         })
     }
 
-    /// See [`crate::store::LogStore::find_time`].
+    /// The first batch from offset `from` on with a timestamp of at least `timestamp_ms`.
     pub(super) fn find(
         &self,
         from: i64,
@@ -132,7 +134,8 @@ impl Reader {
         })
     }
 
-    /// See [`crate::store::LogStore::pieces`].
+    /// Lists offset ranges with their sizes and timestamps, for retention, from offset `from` until
+    /// they total `min_bytes`.
     pub(super) fn pieces(&self, from: i64, min_bytes: u64) -> Result<Vec<Piece>, StoreError> {
         let bounds = self.log.bounds_for(from)?;
         if from >= bounds.end {
@@ -186,6 +189,7 @@ impl Reader {
             let before = self.log.compaction_seq();
             let db = self.log.shard.db()?;
             let done = work(&db);
+            // As in a seqlock, the counter is odd during a replacement.
             let raced = before % 2 == 1 || self.log.compaction_seq() != before;
             if !(raced && matches!(done, Err(StoreError::Corrupt { .. }))) {
                 return self.classify_failure(from, done);

@@ -1,4 +1,5 @@
-//! Shard recovery: claims the shard, syncs sled's files, opens the database, and checks that it
+//! Recovers a shard: one sled database, shared by many partition logs. Claims ownership with an
+//! epoch that fences earlier owners, syncs sled's files, opens the database, and checks that it
 //! contains every acknowledged commit.
 //!
 //! The order matters. The files are synced before sled reads them, because sled durably records
@@ -39,7 +40,7 @@ const COPY_BYTES: usize = 8 << 20;
 pub(super) struct OpenRequest<'a> {
     pub(super) env: &'a Env,
     pub(super) owned: &'a OwnedFiles,
-    /// The volume's root directory.
+    /// The data volume's root directory, because sled opens its files directly.
     pub(super) root: &'a Path,
     pub(super) config: &'a KvConfig,
     pub(super) shard: ShardId,
@@ -68,7 +69,7 @@ pub(super) struct Recovered {
     pub(super) table: Table,
     /// The number of the last group commit.
     pub(super) last_commit: u64,
-    /// The next log's creation sequence number.
+    /// The next log's creation sequence number, which will prefix its batches' keys.
     pub(super) next_birth: u64,
     /// Creation sequence numbers of deleted logs that still have keys.
     pub(super) deleted: BTreeSet<u64>,
@@ -103,6 +104,7 @@ pub(super) async fn open(request: &OpenRequest<'_>) -> Result<OpenedShard, Store
         sync_and_record_failure(request).await?;
     }
     let db = lock_and_open(request).await?;
+    // Opening the database also writes to it.
     sync_and_record_failure(request).await?;
     let recovered = load_metadata(&db)?;
     rounds.check(shard, recovered.last_commit)?;

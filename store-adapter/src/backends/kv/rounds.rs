@@ -1,4 +1,5 @@
-//! The `rounds` file, which counts acknowledged group commits outside the database (`INV-S6`).
+//! Counts the acknowledged group commits of each sled database (a shard) in a separate file, whose
+//! name on disk is `rounds` (`INV-S6`).
 //!
 //! sled treats an unreadable log tail as never written. This file is written and synced after the
 //! database and before a commit is acknowledged, so it reveals a database that has lost commits.
@@ -23,7 +24,7 @@ const MAGIC: &[u8; 4] = b"FPKV";
 const SECTOR: usize = 512;
 const FILE_LEN: usize = 3 * SECTOR;
 
-/// A shard's open `rounds` file.
+/// A shard's open counter file.
 #[derive(Debug)]
 pub(super) struct CommitCounter {
     file: Arc<dyn VolumeFile>,
@@ -31,7 +32,7 @@ pub(super) struct CommitCounter {
     acknowledged: u64,
 }
 
-/// The path of a shard's `rounds` file.
+/// The path of a shard's counter file.
 pub(super) fn rounds_path(shard: ShardId) -> VolumePath {
     kv_dir(shard).join("rounds")
 }
@@ -86,7 +87,7 @@ impl CommitCounter {
         Ok(Self { file, acknowledged })
     }
 
-    /// Fails if a database that ends at commit `found` has lost acknowledged commits.
+    /// Fails if a database that ends at `db_commit` has lost acknowledged commits.
     pub(super) fn check(&self, shard: ShardId, found: u64) -> Result<(), StoreError> {
         check_no_commit_lost(shard, found, self.acknowledged)
     }
@@ -138,7 +139,7 @@ pub(super) async fn read_acknowledged(
     }
 }
 
-/// Rejects a database whose last commit, `found`, is before the last acknowledged one (`INV-S6`).
+/// Rejects a database whose last commit is before the last acknowledged one (`INV-S6`).
 pub(super) fn check_no_commit_lost(
     shard: ShardId,
     found: u64,

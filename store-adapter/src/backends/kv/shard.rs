@@ -1,4 +1,5 @@
-//! The state that a shard's writer shares with other tasks: its queue and its published logs.
+//! A shard is one sled database, shared by many partition logs. This is the state that its writer
+//! task shares with other tasks: its command queue, and each log's committed offsets and size.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -82,10 +83,10 @@ pub(super) struct Log {
     pub(super) birth: u64,
     /// Its shard.
     pub(super) shard: Arc<Shard>,
-    /// Start and durable end.
+    /// Log start offset and durable end offset.
     pub(super) bounds: watch::Sender<Bounds>,
     size: Mutex<Size>,
-    /// A sequence counter, incremented before and after compaction replaces batches.
+    /// Incremented before and after compaction replaces batches, so that readers detect a race.
     compaction_seq: AtomicU64,
 }
 

@@ -18,7 +18,7 @@ const DELETE_GROWTH_DIVISOR: u64 = 3;
 pub(super) struct SpaceEstimate {
     /// Bytes of the batches of all logs.
     live: u64,
-    /// The peak value of `live`.
+    /// The peak value of `live_bytes`.
     peak: u64,
 }
 
@@ -34,7 +34,7 @@ impl SpaceEstimate {
         space.free >= required_free(bytes)
     }
 
-    /// Whether the disk has space for a file of `len` bytes to grow by an append of `bytes`.
+    /// Whether the file can grow by an append of `bytes`, and the configured `reserve` is free.
     pub(super) fn can_grow_file(bytes: u64, len: u64, space: Space, reserve: Reserve) -> bool {
         space.free >= required_free(bytes) + len / DELETE_GROWTH_DIVISOR
             && !reserve.is_breached(space)

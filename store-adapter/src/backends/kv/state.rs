@@ -1,4 +1,5 @@
-//! A shard's in-memory state, and the planning of a group commit. Pure, except for batch lookups.
+//! Plans the kv store's group commits: validates queued commands against the partition logs' state,
+//! and turns them into one atomic sled batch. Does no I/O except for batch lookups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,7 +60,7 @@ impl Replace {
     }
 }
 
-/// The logs of a shard.
+/// The logs in one database.
 pub(super) type Table = BTreeMap<LogId, LogEntry>;
 
 /// A response that is held until the group commit is durable.
@@ -156,7 +157,6 @@ impl<'a> Plan<'a> {
         lookup: &impl BatchLookup,
     ) -> Result<(), StoreError> {
         match queued.command {
-            // The operations of one atomic write.
             Command::Group(ops, reply) => match self.atomic_write(&ops, lookup) {
                 Ok(()) => self.pending.push(Pending::Done(reply)),
                 Err(error @ (StoreError::Corrupt { .. } | StoreError::Offline(_))) => {
@@ -231,6 +231,7 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// Makes `epoch` the log's leader epoch, which fences older leaders.
     fn acquire(&mut self, log: LogId, epoch: LeaderEpoch) -> Result<(), StoreError> {
         let entry = self.get(log).ok_or(StoreError::NotFound)?;
         if entry.epoch > Some(epoch) {
@@ -261,6 +262,7 @@ impl<'a> Plan<'a> {
                     entry
                 }
                 Op::Trim { epoch, start, .. } => {
+                    // The new log start offset may be in a batch that this same write appends.
                     let found = |birth, offset| {
                         let mut planned = metas.iter().filter(|(of, ..)| *of == log);
                         let planned = planned.rfind(|(_, base, _)| *base <= offset);
@@ -288,6 +290,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
+    /// Like [`BatchLookup::floor`], but includes the batches planned so far.
     fn floor(
         &self,
         log: LogId,
@@ -454,6 +457,7 @@ fn apply_trim(
             // Every compacted batch is below the new log start offset.
             entry.bytes_compacted = 0;
         } else if entry.bytes_compacted != 0 {
+            // Stop counting what compaction removed from the batches that are now trimmed.
             let first = floor(entry.birth, bounds.start)?;
             let first = first.map_or(bounds.start, |(base, _)| base);
             let upto = found.map_or(start, |(base, _)| base);

@@ -1,4 +1,6 @@
-//! The [`LogStore`] implementation, which routes calls to the shards' writers and the reader tasks.
+//! The kv implementation of [`LogStore`]. Partition logs are grouped into shards, each with one
+//! sled database. sled's calls block, so this module only routes: writes to the shard's writer
+//! task, and reads to a small pool of reader tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -28,11 +30,12 @@ use crate::volume::owned::OwnedFiles;
 /// The number of reader tasks.
 const READERS: usize = 2;
 
-/// A store with one sled database per shard. Its volume must be a local directory.
+/// A store with one sled database per shard. Its data directory (the volume) must be local.
 #[derive(Debug)]
 pub struct KvStore {
     pub(super) env: Env,
     config: KvConfig,
+    /// Takes ownership of shards, which fences owners with an older [`OwnerEpoch`].
     owned: OwnedFiles,
     root: PathBuf,
     registry: Arc<Registry>,
@@ -166,7 +169,7 @@ struct ShardTask {
 }
 
 impl ShardTask {
-    /// Recovers the shard, sends the result to `opened`, and runs its writer until it is closed.
+    /// Recovers the shard, sends the result to `reply`, and runs its writer until it is closed.
     async fn run(self, opened: Reply<ShardInfo>) {
         let id = self.shard.id;
         let sync_failed = AtomicBool::new(self.sync_failed.lock().contains(&id));
@@ -201,6 +204,7 @@ impl ShardTask {
         let writer = Writer::new(parts, found);
         let info = ShardInfo {
             shard: id,
+            // No single log is reported as corrupt: any corruption fails the whole recovery.
             damaged: Vec::new(),
             dropped_tail_bytes: 0,
         };
@@ -262,6 +266,7 @@ impl LogStore for KvStore {
         commit.unwrap_or_else(|error| Commit::ready(Err(error)))
     }
 
+    /// Like `read`, but `max_bytes` also applies to the first batch.
     fn read_within(
         &self,
         id: LogId,
@@ -303,6 +308,7 @@ impl LogStore for KvStore {
         Box::pin(self.read_with(id, move |reader| reader.find(from, timestamp_ms)))
     }
 
+    /// Lists offset ranges with their sizes and timestamps, for retention.
     fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
         Box::pin(self.read_with(id, move |reader| reader.pieces(from, min_bytes)))
     }
@@ -311,6 +317,7 @@ impl LogStore for KvStore {
         Some(self.open_log(id)?.size())
     }
 
+    /// The offset below which the log can be compacted: its end, as there is no file to roll.
     fn settled(&self, id: LogId) -> Option<i64> {
         Some(self.open_log(id)?.bounds.borrow().end)
     }

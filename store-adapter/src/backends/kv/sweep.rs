@@ -1,4 +1,6 @@
-//! Removes the keys of trimmed batches and deleted logs, in small steps between group commits.
+//! Garbage collection for the kv store. Deleting a log or advancing its start offset (a trim)
+//! commits only metadata. The batches' keys are removed afterwards, in small steps between group
+//! commits, so that a large deletion does not stall appends.
 
 use std::collections::BTreeSet;
 
@@ -14,9 +16,9 @@ const STEP_KEYS: usize = 512;
 /// The logs that still have obsolete keys.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
-    /// Births of deleted logs.
+    /// The creation sequence numbers of deleted logs, which prefix their batches' keys.
     pub(super) deleted: BTreeSet<u64>,
-    /// Logs with batches below their start.
+    /// Logs with batches below their log start offset.
     pub(super) trimmed: BTreeSet<LogId>,
 }
 
@@ -54,7 +56,7 @@ impl Sweep {
     }
 }
 
-/// Plans the removal of batches that end before `start`. Returns whether none remain after it.
+/// Plans one step's removal of batches that end before `start`. Returns whether it covers them all.
 fn remove(db: &Db, birth: u64, start: i64, changes: &mut Changes) -> Result<bool, StoreError> {
     let mut done = true;
     let range = keys::batch_prefix(birth)..keys::batch_prefix(birth.saturating_add(1));

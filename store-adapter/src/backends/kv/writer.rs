@@ -1,5 +1,6 @@
-//! A shard's writer task. It writes the queued commands as one group commit, publishes the new
-//! state and responds. Between commits it removes obsolete keys.
+//! The writer task of a shard: one sled database, shared by many partition logs. It writes the
+//! queued commands as one group commit, publishes the new state and responds. Between commits it
+//! removes obsolete keys (the sweep).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,8 +40,10 @@ pub(super) struct Writer {
     pub(super) volume: Arc<dyn Volume>,
     pub(super) registry: Arc<Registry>,
     pub(super) shard: Arc<Shard>,
+    /// This broker's ownership of the shard. Checking it fails once another owner has taken over.
     claim: Claim,
     db: Arc<Db>,
+    /// sled's data file. The writer syncs it, because sled's flush does not survive power loss.
     file: Arc<dyn VolumeFile>,
     rounds: CommitCounter,
     /// The number of the last group commit written.
@@ -124,6 +127,7 @@ impl Writer {
 
     /// Takes the queued commands. Returns `None` after a sweep step or an ownership check instead.
     async fn next(&mut self) -> Option<Vec<Queued>> {
+        // In the configuration, a `round` is a group commit.
         let (groups, bytes) = (self.config.round_groups, self.config.round_bytes);
         if !self.sweep.is_done() {
             let now = self.env.clock.monotonic();
@@ -201,6 +205,7 @@ impl Writer {
         let written = !planned.changed.is_empty();
         let replaced = planned.replaced.and_then(|id| self.logs.get(&id).cloned());
         if let Some(log) = &replaced {
+            // As in a seqlock, an odd counter warns readers that batches are being replaced.
             log.bump_compaction_seq();
         }
         if written {
@@ -234,7 +239,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Syncs the database, then records the commit in the `rounds` file (`INV-S6`).
+    /// Syncs the database, then counts the commit outside it, so that its loss is detectable
+    /// (`INV-S6`).
     async fn sync(&mut self) -> Result<(), StoreError> {
         let synced = async {
             self.file.sync_data().await?;
@@ -263,6 +269,8 @@ impl Writer {
         }
     }
 
+    /// Closes the shard after a failed ownership check. If the group commit was `written`, the next
+    /// owner may or may not recover it, so its outcome is uncertain.
     fn on_lost_claim(&self, pending: Vec<Pending>, error: &OwnedError, written: bool) {
         let fenced = *error == OwnedError::Stale;
         let shard_error = match owned_error(error) {
@@ -292,6 +300,7 @@ impl Writer {
                 .record_resize(bytes(before), bytes(entry.as_ref()));
             let birth = entry.as_ref().map(|entry| entry.birth);
             if before.is_some_and(|before| Some(before.birth) != birth) {
+                // The log was deleted, and possibly created again.
                 self.registry.remove(id, self.shard.id);
                 self.logs.remove(&id);
             } else if let (Some(before), Some(entry)) = (before, &entry)

@@ -1,9 +1,10 @@
 //! The in-memory indexes that map offsets to file positions, and the file footer that stores them.
 //!
-//! An *extent* is a byte range of a file that starts and ends with a frame of one log; frames of
-//! other logs may be in between. It grows while its offsets are consecutive and it stays within
-//! [`SPAN_MAX`] bytes, so a log has at most one extent per 64 KiB of a file unless its batches are
-//! larger or its timestamps jump ahead.
+//! A journal file interleaves the batches of many partition logs, each batch in its own frame. An
+//! *extent* is a byte range that starts and ends with a frame of one log; frames of other logs may
+//! be in between. It grows while its offsets are consecutive and it stays within [`SPAN_MAX`]
+//! bytes, so a log has at most one extent per 64 KiB of a file unless its batches are larger or its
+//! timestamps jump ahead.
 //!
 //! The footer is a frame whose payload has these parts (sizes in bytes):
 //!
@@ -82,7 +83,7 @@ impl Extent {
         self.position.saturating_add(u64::from(self.span))
     }
 
-    /// Extends `part` to cover this extent, if the extent starts inside it or at most `gap` bytes
+    /// Extends `range` to cover this extent, if the extent starts inside it or at most `gap` bytes
     /// after it. Returns the number of bytes added.
     pub(crate) fn extend_range(&self, part: &mut Range<u64>, gap: u64) -> Option<u64> {
         let near = (part.start..=part.end.saturating_add(gap)).contains(&self.position);
@@ -156,6 +157,7 @@ impl FileIndex {
 
     /// The payload of the footer frame at `position`.
     pub(crate) fn encode_footer(&self, position: u64) -> Bytes {
+        // Each log takes 24 bytes for its ID and extent count, and the log count takes 4.
         let len = self.logs.len() * 24 + self.extent_count() * EXTENT_LEN + 4 + TRAILER_LEN;
         let mut out = BytesMut::with_capacity(len);
         self.encode(&mut out);
@@ -300,7 +302,7 @@ impl LogIndex {
         Some(Location::Active(file, limited.to_vec()))
     }
 
-    /// The first place at or after `offset` that may hold a timestamp of at least `time`.
+    /// The first location at or after `offset` that may hold a timestamp of at least `time`.
     pub(crate) fn locate_time(&self, offset: i64, time: i64) -> Option<Location> {
         let mut sealed = self.sealed.at_offset(offset);
         if let Some(segment) = sealed.find(|s| s.max_timestamp >= time) {
@@ -364,7 +366,7 @@ impl LogIndex {
         });
     }
 
-    /// Lists the log from offset `from` on: one piece per closed file, and one per extent of the
+    /// Lists the log from offset `from` on: one range per closed file, and one per extent of the
     /// active file.
     pub(crate) fn parts(&self, from: i64) -> Vec<Piece> {
         let sealed = self.sealed.at_offset(from).map(|segment| Piece {

@@ -1,4 +1,7 @@
 //! Names, ordering and headers of journal files.
+//!
+//! A file's name includes its writer's owner epoch, which increases whenever another process takes
+//! over the journal. A fenced writer therefore never shares a file with its successor.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -22,7 +25,7 @@ const MAGIC: &[u8; 8] = b"FENCEPJ1";
 /// Identifies a journal file. A shard's files are ordered by owner epoch, then sequence number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FileId {
-    /// The shard.
+    /// The shard (set of partitions) whose journal the file belongs to.
     pub(crate) shard: ShardId,
     /// The owner epoch of its writer.
     pub(crate) epoch: OwnerEpoch,
@@ -58,7 +61,8 @@ impl FileId {
     }
 }
 
-/// The initial CRC value of a file's frame checksums, derived from the file's identity.
+/// The initial CRC value for the checksums of a file's entries (frames). It is derived from the
+/// file's identity, so that stale bytes from another file do not pass as a valid frame.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Seed(u32);
 

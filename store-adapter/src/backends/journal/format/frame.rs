@@ -1,4 +1,5 @@
-//! The journal's byte layout, and the frame codec.
+//! The journal's byte layout, and the codec for its checksummed entries (frames). One journal holds
+//! the partition logs of one shard; the owner epoch identifies the process that wrote a file.
 //!
 //! All numbers are big-endian. A file has a 64-byte header, a series of group commits, and a footer
 //! if it was closed cleanly. A group commit is a run of frames that ends in a commit frame, and is
@@ -41,7 +42,7 @@
 //! - Create: the topic name in UTF-8.
 //! - Commit: the CRC-32C of the group commit's frame checksums (4 bytes), then the topic ID,
 //!   partition and end offset of each of its logs (28 bytes).
-//! - Checkpoint: the catalog of logs (`payload.rs`).
+//! - Checkpoint: every log's name, offsets and leader epochs (`payload.rs`).
 //! - Footer: the file's index (`extents.rs`).
 //!
 //! The checksum is a CRC-32C seeded with the file's identity (shard, owner epoch, sequence number)
@@ -77,7 +78,7 @@ pub(crate) enum Kind {
     Fence,
     /// A log start offset advanced.
     Trim,
-    /// A part of the catalog of logs.
+    /// Part of a snapshot of every log's metadata, from which recovery starts.
     Checkpoint,
     /// The end of a group commit.
     Commit,

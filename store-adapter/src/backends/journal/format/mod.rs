@@ -1,4 +1,5 @@
-//! The on-disk format: file headers, frames, payloads, file indexes, seals and `newest.json`.
+//! The journal's on-disk format: file headers, entries (frames) and their payloads, file indexes,
+//! and the JSON files that record each file's final length (its seal) and the newest file's name.
 
 pub(super) mod extents;
 pub(crate) mod file_header;

@@ -1,4 +1,5 @@
-//! `newest.json`, which names a shard's newest journal file so that recovery can detect its loss.
+//! `newest.json`, which names the newest file of a journal (one per shard of partitions), so that
+//! recovery can detect the loss of that file.
 //!
 //! A missing older file shows as an offset gap, because the next file's checkpoint records the
 //! logs' offsets. The newest file has no successor, so its loss would just look like shorter logs.
@@ -34,7 +35,8 @@ fn newest_path(shard: ShardId) -> VolumePath {
     shard_dir(shard).join("newest.json")
 }
 
-/// Durably records `id` as the newest file. That file must already be durable.
+/// Durably records `id` as the newest file. That file must already be durable. `claim` is this
+/// broker's ownership of the shard, so the write fails after a takeover.
 pub(crate) async fn record(claim: &Claim, id: FileId) -> Result<(), OwnedError> {
     let path = newest_path(id.shard);
     let file = id.name();
@@ -48,8 +50,8 @@ pub(crate) async fn record(claim: &Claim, id: FileId) -> Result<(), OwnedError> 
 /// Returns the file that `newest.json` names, if any. Rejects the whole shard if that file is
 /// missing or empty, because it is unknown which logs had batches in it.
 ///
-/// `base` is the file where replay starts. If it is later than the named file, the shard is
-/// accepted: its checkpoint reveals lost batches as offset gaps.
+/// `sources` are the files found, and `base_file` is the one where replay starts. If it is later
+/// than the named file, the shard is accepted: its checkpoint reveals lost batches as offset gaps.
 pub(crate) async fn reject_missing(
     claim: &Claim,
     shard: ShardId,

@@ -1,4 +1,6 @@
-//! Payloads of commit and checkpoint frames.
+//! Payloads of two kinds of journal entries (frames). A commit frame ends a group commit and lets
+//! recovery verify that it is complete. Checkpoint frames list every partition log (the catalogue),
+//! so that recovery need not replay earlier files.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
@@ -15,7 +17,7 @@ pub(crate) struct CommitPayload {
 }
 
 impl CommitPayload {
-    /// The payload's bytes.
+    /// Encodes the CRC (4 bytes), then each log's ID and end offset (28 bytes).
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(4 + self.ends.len() * 28);
         out.put_u32(self.crc);
@@ -40,7 +42,7 @@ impl CommitPayload {
     }
 }
 
-/// One log in a checkpoint's catalog. Encoded as topic ID, partition, LSN of its creation, start
+/// One log in a checkpoint's catalogue. Encoded as topic ID, partition, LSN of its creation, start
 /// offset, end offset, current leader epoch and that of the last batch (8 bytes each, -1 for none),
 /// corruption flag (1 byte), name length (2 bytes) and name.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,8 +1,9 @@
-//! Computes the *seals*: the final lengths that recovery records for all earlier journal files.
+//! Computes the *seals*: the final lengths that recovery records for all earlier journal files, so
+//! that anything a fenced writer appends later is ignored.
 //!
-//! When a process reopens a shard, this includes files of its own epoch. The header that records
-//! such a file's length may be in an abandoned file, whose deletion a file server may still
-//! execute.
+//! A process that reopens a journal also seals the files that it wrote itself. Their lengths are
+//! otherwise in the next file's header, and that file may be an abandoned one whose deletion a file
+//! server may still execute.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +12,8 @@ use crate::backends::journal::catalog::Table;
 use crate::backends::journal::recovery::file_scan::FileScan;
 use crate::backends::journal::recovery::source_files::Source;
 
-/// The seals that replace `before`. `own` is the new writer's file, and `table` is the catalog
-/// recovered from `sources`.
+/// The lengths by file name that replace `old_seals`. `active` is the new writer's file, `sources`
+/// are the files found, `scans` the results of reading them, and `catalogue` the recovered logs.
 ///
 /// While a log is corrupt, an operator may restore files. All known lengths are then kept, and a
 /// file is not sealed merely at the length that could be read: that length may miss truncated data,
@@ -37,6 +38,7 @@ pub(crate) fn compute(
         let Some(source) = at.ok().and_then(|at| sources.get(at)) else {
             continue;
         };
+        // A footer proves the length. A writer's last file has no next header to record it.
         if scan.closed.footer || source.last_of_epoch {
             seals.entry(scan.id.name()).or_insert(scan.closed.len);
         }

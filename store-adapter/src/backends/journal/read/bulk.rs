@@ -1,5 +1,6 @@
-//! Reads many logs in one sequential pass over their journal files. Reading log by log would cost
-//! one read per batch, and load each file's index once per log.
+//! Reads many partition logs in one sequential scan of the journal files that they share, for
+//! producer state replay and compaction. Reading log by log would cost one read per batch, and load
+//! each file's index once per log.
 //!
 //! Errors are not returned. The caller reads any missing batches log by log, which reports them.
 
@@ -22,9 +23,9 @@ use crate::volume::VolumeError;
 
 /// Number of group commits that may be buffered for the receiver.
 const BUFFERED_COMMITS: usize = 4;
-/// [`Demand::has_many_logs`] reads a whole file if at least this many logs need it.
+/// [`FileDemand::has_many_logs`] selects a file if at least this many logs need it.
 const LOGS_MIN: usize = 16;
-/// [`Demand::is_dense`] reads a whole file if that costs at most this many bytes per needed byte.
+/// [`FileDemand::is_dense`] selects a file if a scan reads at most this many bytes per needed byte.
 const READ_PER_WANTED_MAX: u64 = 4;
 
 /// How much of one file the requested logs need in total.
@@ -121,6 +122,7 @@ fn locate_range(log: &Log, next: i64) -> (LogId, OffsetRange, Vec<Part>) {
     let index = log.index.read();
     let sealed = index.sealed.at_offset(next);
     let sealed = sealed.map(|segment| (segment.file, segment.bytes_from(next), 0));
+    // The log's byte ranges in the file that is still being written.
     let extents = from_offset(&index.active, next);
     let bytes = extents.iter().map(|extent| u64::from(extent.bytes)).sum();
     let end = extents.last().map_or(0, Extent::end);
@@ -145,7 +147,7 @@ fn batch(found: &ScannedFrame) -> Option<StoredBatch> {
 }
 
 /// Starts a task that reads the durable batches of each log from its given offset. Returns `None`
-/// if `is_worth_copying` selects no file, so that reading log by log is just as cheap.
+/// if `should_scan` selects no file, so that reading log by log is just as cheap.
 pub(crate) fn start(
     env: &Env,
     files: &Arc<Files>,
@@ -187,6 +189,7 @@ async fn read(
 ) -> Result<bool, VolumeError> {
     let closed = files.closed_file(id);
     let file = files.handle(id).await?;
+    // Only a closed file's data length is exact; the active file may end in a partial write.
     let (limit, exact) = match closed {
         Some(closed) => (closed.len, true),
         None => (file.size().await?, false),

@@ -1,4 +1,5 @@
-//! Classifies failed reads of journal files and logs them, with a rate limit per file.
+//! Decides whether a failed read of a journal file is retriable or means data loss. Consumers keep
+//! retrying, so the log messages have a rate limit per file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ const FILES_MAX: usize = 1000;
 #[derive(Debug)]
 pub(crate) struct ReadFailures {
     clock: Arc<dyn Clock>,
-    /// The latest ownership claim on each shard that was opened.
+    /// This broker's ownership token for each shard (one journal) that it opened. After a takeover,
+    /// a missing file is no error: the new owner may have deleted it.
     claims: Mutex<BTreeMap<ShardId, Arc<Claim>>>,
     log_limiters: Mutex<BTreeMap<FileId, LogLimiter>>,
 }

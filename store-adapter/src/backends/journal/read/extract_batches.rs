@@ -1,7 +1,8 @@
 //! Extracts one log's batches from a buffer read from a journal file, and tracks a read's progress.
 //!
-//! The index is only a hint (`INV-S4`): the position, log, offset and checksum of every extracted
-//! frame are verified. Frames of other logs in the buffer are skipped without verification.
+//! The file interleaves many partition logs, with one batch per frame. The byte ranges (extents)
+//! from the index are only a hint (`INV-S4`): the position, log, offset and checksum of every
+//! extracted frame are verified. Frames of other logs are skipped without verification.
 
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ pub(crate) struct ReadState {
     pub(crate) max_bytes: usize,
     /// The offset that the next batch must hold.
     pub(crate) next: i64,
+    /// The end offset, exclusive. Lowered to `next` to end the read.
     pub(crate) upto: i64,
     /// Read-ahead has been requested up to this offset.
     pub(crate) prefetched: i64,
@@ -33,7 +35,7 @@ pub(crate) struct ReadState {
     pub(crate) retries: u32,
     /// The current time, if the caller accepts file ranges (zero-copy) in place of bytes.
     pub(crate) zero_copy: Option<Duration>,
-    /// Marks for the large batches verified in the last buffer, with their frame positions.
+    /// The large frames verified in the last buffer, by position. Later reads can zero-copy them.
     pub(crate) marks: Vec<(u64, Mark)>,
 }
 
@@ -160,7 +162,7 @@ impl<'a> Extractor<'a> {
         }
     }
 
-    /// Adds the log's batches to `state` in offset order, from the one that holds `taken.next`.
+    /// Adds the log's batches to `state` in offset order, from the one that holds `state.next`.
     pub(crate) fn extract(&self, state: &mut ReadState) {
         let mut at = 0;
         while !state.is_full() && at < self.bytes.len() {
@@ -190,7 +192,7 @@ impl<'a> Extractor<'a> {
         (0..self.bytes.len()).find_map(begins)
     }
 
-    /// Builds the mark for the verified frame at `at`.
+    /// The file position and verification record of the frame at `at`, if it suits zero-copy.
     fn mark(&self, at: usize, now: Duration) -> Option<(u64, Mark)> {
         let (frame, _) = Frame::decode(self.bytes.get(at..)?)?;
         Some((self.position + at as u64, Mark::of(&frame, now)?))
@@ -202,7 +204,7 @@ impl<'a> Extractor<'a> {
             .or_else(|| (at..self.bytes.len()).find(|at| self.holds(*at, offset)))
     }
 
-    /// The fast path of `next`: follows frame lengths, so any corrupt header can make it fail.
+    /// The fast path of `find_frame`. Any corrupt frame header can make it fail.
     fn step(&self, mut at: usize, offset: i64) -> Option<usize> {
         loop {
             let (frame, _) = Frame::decode(self.bytes.get(at..)?)?;

@@ -1,4 +1,5 @@
-//! Lists a log's offset ranges with their sizes and timestamps, for retention decisions.
+//! Lists a log's offset ranges with their sizes and timestamps, for retention decisions. Each range
+//! comes from one entry (extent) of a journal file's index.
 
 use super::reader::{RETRIES_MAX, bounds_for, index_of, is_deleted, missing};
 use crate::backends::journal::files::Files;
@@ -9,7 +10,7 @@ use crate::store::{Piece, StoreError};
 /// Maximum number of extents copied from the index per lookup.
 const EXTENTS_MAX: usize = 1024;
 
-/// Returns pieces from the one that contains offset `from`, until they total `min_bytes`.
+/// Returns ranges from the one that contains offset `from`, until they total `min_bytes`.
 pub(crate) async fn pieces(
     files: &Files,
     log: &Log,
@@ -30,6 +31,7 @@ pub(crate) async fn pieces(
             Some(Location::Active(_, extents)) => list.extend(extents, min_bytes),
             Some(Location::Sealed(segment)) => {
                 let index = match index_of(files, segment.file).await {
+                    // Retention or a merge removed the file meanwhile; locate the offset again.
                     Err(_) if retries < RETRIES_MAX && is_deleted(files, location.as_ref()) => {
                         bounds_for(log, from)?;
                         retries += 1;

@@ -1,8 +1,8 @@
 //! Read-ahead for a log whose batches are interleaved with those of other logs.
 //!
-//! The kernel reads ahead only for sequential access, so each scattered batch would cost a separate
-//! wait for the disk. This module prefetches them together: first the batches of the current read
-//! and, after its response, those of the next reads.
+//! The kernel reads ahead only for sequential access, so each of the log's scattered byte ranges
+//! (extents) would cost a separate wait for the disk. This module prefetches them together: first
+//! those of the current read and, after its response, those of the next reads.
 
 use std::ops::Range;
 
@@ -27,7 +27,8 @@ pub(super) fn read_ahead(file: &dyn VolumeFile, extents: &[Extent], state: &mut 
     }
 }
 
-/// Prefetches the batches after offset `last` from a closed file, while the client is busy.
+/// Prefetches the batches after offset `last` from a closed file, while the client is busy. Does
+/// nothing, and returns `None`, unless the file's index and handle are cached.
 pub(super) fn prefetch_next(
     files: &Files,
     log: &Log,
@@ -47,7 +48,7 @@ pub(super) fn prefetch_next(
     Some(())
 }
 
-/// Prefetches the first `wanted` bytes unless their end is cached. Returns the offset after them.
+/// Prefetches the first `target_bytes` unless their end is cached. Returns the offset after them.
 fn prefetch(file: &dyn VolumeFile, extents: &[Extent], wanted: u64) -> i64 {
     let (parts, next) = scattered_ranges(extents, wanted);
     let ranges = parts
@@ -57,7 +58,7 @@ fn prefetch(file: &dyn VolumeFile, extents: &[Extent], wanted: u64) -> i64 {
     next
 }
 
-/// Returns the file ranges that hold the first `wanted` bytes of `extents`, and the offset after
+/// Returns the file ranges that hold the first `target_bytes` of `extents`, and the offset after
 /// them. A single range is omitted, because one read covers it.
 fn scattered_ranges(extents: &[Extent], wanted: u64) -> (Vec<Range<u64>>, i64) {
     let mut parts: Vec<Range<u64>> = Vec::new();

@@ -1,5 +1,8 @@
-//! Serves reads: finds extents in the index; [`Extractor`] validates their frames. An extent is a
-//! byte range of a file that holds consecutive batches of one log.
+//! Reads a partition's batches from journal files, on dedicated tasks because file calls block.
+//!
+//! The index gives the byte ranges (extents) that hold the batches, interleaved with those of other
+//! partitions, and [`Extractor`] picks them out and verifies them. A background rewrite may move
+//! batches during a read, which is then retried.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -182,11 +185,13 @@ async fn read_more(files: &Files, log: &Log, state: &mut ReadState) -> Result<()
     outcome
 }
 
-/// Whether `place` is in a closed file that has since been removed.
+/// Whether `location` is in a closed file that has since been removed.
 pub(crate) fn is_deleted(files: &Files, place: Option<&Location>) -> bool {
     matches!(place, Some(Location::Sealed(segment)) if !files.has(segment.file))
 }
 
+/// Adds the next batches at `location` to `state`, as file ranges or with one read. Returns `Ok`
+/// without progress if a rewrite has moved them, so that the caller retries.
 async fn read_from(
     files: &Files,
     log: &Log,
@@ -195,6 +200,7 @@ async fn read_from(
 ) -> Result<(), StoreError> {
     let index;
     let (file, version, extents) = match place {
+        // The active file has never been rewritten, so its version is 0.
         Some(Location::Active(file, extents)) => (*file, 0, &extents[..]),
         Some(Location::Sealed(segment)) if segment.base <= state.next => {
             let (version, found) = index_of(files, segment.file).await?;

@@ -1,6 +1,7 @@
-//! A delta-encoded list of one log's [`Segment`]s, one per closed file.
+//! A delta-encoded list of one partition log's [`Segment`]s. A segment summarizes the log's batches
+//! in one closed journal file: their offsets, size and largest timestamp.
 //!
-//! Every log has an entry for every file that it wrote to, so a shard may hold millions. Each is
+//! Every log has an entry for every file that it wrote to, so a journal may have millions. Each is
 //! stored as its difference from the previous one, in about 10 bytes instead of 64.
 
 use crate::backends::journal::format::extents::Segment;
@@ -20,10 +21,12 @@ struct Block {
     /// All segments but the last. Each is a bit mask of the fields that differ from the prediction
     /// ([`successor`]), followed by the differences as varints.
     encoded: Vec<u8>,
+    /// Not encoded, so that blocks can be binary-searched.
     last: Segment,
     len: usize,
 }
 
+/// A segment as integers: four that identify its file, then its offsets, timestamp and size.
 type Fields = [i64; 8];
 
 fn fields(segment: &Segment) -> Fields {

@@ -1,4 +1,6 @@
-//! Finds a log's first batch at or after a timestamp.
+//! Finds a log's first batch at or after a timestamp, for ListOffsets. The index has the largest
+//! timestamp of each file and of each byte range (extent) in it, so only candidate extents are
+//! read.
 
 use super::extract_batches::{Extractor, ReadState};
 use super::reader::{RETRIES_MAX, corrupt, index_of, is_deleted, opened, read_at};
@@ -28,6 +30,7 @@ pub(super) async fn find(
             Ok(Search::Found(found)) => return Ok(found),
             Ok(Search::From(offset)) => next = offset,
             Ok(Search::Moved) => retries += 1,
+            // Retention or a merge removed the file meanwhile.
             Err(_) if can_retry && is_deleted(files, Some(&place)) => {
                 retries += 1;
                 next = next.max(log.bounds.borrow().start);
@@ -48,7 +51,7 @@ enum Search {
     Moved,
 }
 
-/// Searches one place for the timestamp. `can_retry` means that retries remain.
+/// Searches the first candidate extent at `location`. `can_retry` means that retries remain.
 async fn find_in(
     files: &Files,
     log: &Log,
@@ -56,6 +59,7 @@ async fn find_in(
     (wanted, time): (std::ops::Range<i64>, i64),
     can_retry: bool,
 ) -> Result<Search, StoreError> {
+    // A file's version counts its rewrites, so it is 0 for the active file.
     let (file, version, extent) = match place {
         Location::Active(file, extents) => (*file, 0, extents.first().copied()),
         Location::Sealed(segment) => {
@@ -90,6 +94,8 @@ async fn find_in(
     let walk = Extractor::new(log.id, file.seed(), extent.position, &bytes);
     walk.extract(&mut state);
     if state.next < state.upto {
+        // A batch is missing. That is corruption, unless the file was or is being rewritten (the
+        // version and the flag), or the log start offset has passed the batch.
         if files.version(file) != (version, false) && can_retry {
             return Ok(Search::Moved);
         }

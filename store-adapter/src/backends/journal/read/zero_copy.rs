@@ -1,9 +1,9 @@
-//! An open journal file, with a *mark* for each large frame that was recently verified.
+//! An open journal file that remembers which large frames (one batch each) were recently verified.
 //!
-//! A marked batch can be sent straight from the file without being read (zero-copy). It was written
+//! Such a batch can be sent straight from the file without being read (zero-copy). It was written
 //! in full, or read and CRC-checked, and cannot change under the open handle: each position is
-//! written once, and a rewrite creates a new file. Marks expire after a minute, so the next read
-//! detects disk corruption (`INV-S4`).
+//! written once, and a rewrite creates a new file. A verification expires after a minute, so the
+//! next read detects disk corruption (`INV-S4`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ pub(crate) const ZERO_COPY_BATCH_MIN: usize = 32 * 1024;
 /// Minimum total size of consecutive batches for zero-copy, in bytes. Reading less is faster than
 /// handing the send to another thread.
 pub(crate) const ZERO_COPY_RUN_MIN: usize = 256 * 1024;
-/// How long a mark stays valid.
+/// How long a verification stays valid.
 const MARK_TTL: Duration = Duration::from_mins(1);
-/// Maximum marks per file, at about 80 bytes each. One more clears them all.
+/// Maximum verified frames per file, at about 80 bytes each. One more clears them all.
 const MARKS_MAX: usize = 4096;
 
-/// An open file. Its marks are dropped when it is closed.
+/// An open file. Its verifications apply only to this handle.
 #[derive(Debug)]
 pub(crate) struct OpenFile {
     pub(crate) file: Arc<dyn VolumeFile>,
@@ -35,7 +35,7 @@ pub(crate) struct OpenFile {
     marks: Mutex<BTreeMap<u64, Mark>>,
 }
 
-/// A record that a frame was verified.
+/// A record that the frame with offsets `base..=last` of `log` was verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) log: LogId,
@@ -48,7 +48,7 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
-    /// The mark for a frame verified at `at`; `None` unless it is a batch that suits zero-copy.
+    /// The record for a verified frame; `None` unless it is a batch that suits zero-copy.
     pub(crate) fn of(frame: &Frame, at: Duration) -> Option<Self> {
         let large = frame.kind == Kind::Append && frame.payload_len as usize >= ZERO_COPY_BATCH_MIN;
         large.then(|| Self {
@@ -82,12 +82,13 @@ impl OpenFile {
         }
     }
 
-    /// Clears all marks after a failed write or sync, which leaves the file's content uncertain.
+    /// Forgets all verifications after a failed write or sync, which leaves the content uncertain.
     pub(crate) fn clear_marks(&self) {
         self.marks.lock().clear();
     }
 
-    /// The file range of the batch, if `extent` is exactly one frame of `log` with a valid mark.
+    /// The file range of the batch, if the index entry `extent` covers exactly one frame of `log`,
+    /// and that frame was recently verified.
     pub(crate) fn verified_range(
         &self,
         log: LogId,

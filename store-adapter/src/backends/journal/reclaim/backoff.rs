@@ -1,16 +1,17 @@
-//! Tracks closed files that the rewriter skips: corrupt files permanently, and files whose rewrite
-//! keeps failing for a backoff period. Each failed attempt wastes I/O and delays other files.
+//! Tracks the journal files that space reclamation skips: corrupt files permanently, and files
+//! whose rewrite keeps failing for a backoff period. Each failed attempt wastes I/O and delays
+//! other files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::backends::journal::format::file_header::FileId;
 
-/// Backoff after a file's second failure. It doubles with each further one, up to `WAIT_MAX`.
+/// Backoff after a file's second failure. It doubles with each further one, up to `BACKOFF_MAX`.
 const WAIT_MIN: Duration = Duration::from_secs(5);
 const WAIT_MAX: Duration = Duration::from_mins(5);
 
-/// The files of one shard that are corrupt or in backoff.
+/// The files of one journal that are corrupt or in backoff.
 #[derive(Debug, Default)]
 pub(super) struct SkippedFiles {
     corrupt: BTreeSet<FileId>,

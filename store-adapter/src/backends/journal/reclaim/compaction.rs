@@ -1,5 +1,5 @@
-//! Log compaction in the journal: rewrites files through each log's compaction filter
-//! ([`CompactionFilter`]).
+//! Log compaction in the journal. The partition logs of a shard share its files, so each file is
+//! rewritten once, through the [`CompactionFilter`]s of all logs that requested compaction.
 //!
 //! Files are processed in offset order, and a log's compaction stops at the first file that fails,
 //! because a record such as a tombstone must not be removed before the records it supersedes. A
@@ -33,6 +33,7 @@ use crate::store::{
 /// The compaction of one log, in progress.
 #[derive(Debug)]
 struct Compaction {
+    /// The request. Its `sieve` is the filter, and `seal` requests a roll of the active file.
     rewrite: Rewrite,
     reply: Reply<Rewritten>,
     report: Rewritten,
@@ -47,10 +48,12 @@ struct Compaction {
 struct AfterSkippedFile(Arc<dyn CompactionFilter>);
 
 impl CompactionFilter for AfterSkippedFile {
+    /// Filters a batch, but keeps any record that may supersede one in the skipped file.
     fn sift(&self, batch: &StoredBatch) -> Retained {
         self.0.sift_behind_unsifted(batch)
     }
 
+    /// Whether the compaction should continue.
     fn stands(&self) -> bool {
         self.0.stands()
     }
@@ -66,7 +69,7 @@ impl FrameSink for NullSink {
 impl Rewriter {
     /// Runs all queued compactions, file by file. They may span the whole shard, so newly freed
     /// space is reclaimed between files. Returns whether a retry is needed. Fails only if the shard
-    /// was closed or lost.
+    /// was closed or has a new owner.
     pub(super) async fn compact(&self, skipped: &mut SkippedFiles) -> Result<bool, RewriteError> {
         let requests = self.shard.compactions.take();
         let mut logs = self.admit(requests).await;
@@ -114,6 +117,7 @@ impl Rewriter {
         }
         for job in logs.into_values() {
             let rejected = job.rejected.or_else(|| outcome.is_err().then(closed_error));
+            // Partial progress is reported as success.
             let rejected = rejected.filter(|_| job.report.bytes_before == 0);
             respond(job.reply, rejected.map_or(Ok(job.report), Err));
         }
@@ -213,6 +217,7 @@ impl Rewriter {
                 continue;
             };
             job.report.upto = job.report.upto.max(end.min(job.rewrite.upto));
+            // Record where the skipped data ends, and wrap the filter only the first time.
             if job.report.unsifted_upto.replace(end).is_none() {
                 job.rewrite.sieve = Arc::new(AfterSkippedFile(Arc::clone(&job.rewrite.sieve)));
             }
@@ -255,6 +260,7 @@ impl Rewriter {
         if !self.files.has(id) || filters.is_empty() {
             return Ok(());
         }
+        // The byte ranges of the file's batches that retention and deletions have left.
         let live = self.live_extents(id).await?;
         let (len, live_bytes) = (self.files.closed_len(id), total_bytes(&live));
         // If the unfiltered batches would not fit, measure the filtered size with a full dry run.
@@ -269,6 +275,7 @@ impl Rewriter {
             }
             self.sync_log_files(&filters).await?;
             self.stop_fenced(logs, &filters).await?;
+            // Reset the state that the dry run left in the filters.
             filters = self.filters_for(id, logs);
             self.replace(&[id], &live, &mut filters, pace).await?;
         }
@@ -299,7 +306,7 @@ impl Rewriter {
         outcome
     }
 
-    /// Runs the filters without writing. Stops at the first change unless `all` is set.
+    /// Runs the filters without writing. Stops at the first change unless `scan_all` is set.
     async fn dry_run(
         &self,
         live: &[LiveExtents],

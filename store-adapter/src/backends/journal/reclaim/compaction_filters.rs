@@ -1,5 +1,5 @@
-//! Applies compaction filters ([`CompactionFilter`]) to the frames of a journal file as it is
-//! rewritten.
+//! Applies each partition log's [`CompactionFilter`] to a journal file as it is rewritten. The file
+//! stores each batch in a frame, whose header has its own offset range.
 //!
 //! A log's frames cover its offsets without gaps, even after batches are removed: the next
 //! surviving frame is extended back over the removed offsets. If no filtered batch follows in the
@@ -47,7 +47,8 @@ impl LogFilters {
         Self(filters.collect())
     }
 
-    /// Filters a read window into `out`. Fails with the ID of a file that does not match its index.
+    /// Filters one chunk of input into `out`. Fails with the ID of a file that does not match its
+    /// index.
     pub(super) fn apply(
         &mut self,
         window: Window<'_>,
@@ -81,7 +82,7 @@ impl LogFilters {
         self.0.contains_key(&log)
     }
 
-    /// Whether no filter has been cancelled.
+    /// Whether every filter's compaction should continue (`stands`).
     pub(super) fn none_cancelled(&self) -> bool {
         self.0.values().all(|log_filter| log_filter.filter.stands())
     }
@@ -145,6 +146,7 @@ impl LogFilter {
             last_offset: frame.last(),
             append_ms: frame.append_ms,
         };
+        // `sift` returns the part of the batch to keep.
         match self.filter.sift(&stored) {
             Retained::Whole => {
                 self.bytes_after += frame.len();
@@ -193,6 +195,7 @@ impl LogFilter {
             return;
         };
         let kept = filler(&header);
+        // Replacing a filler with the same filler is no change.
         self.changed |= BatchHeader::read(&kept) != Ok(header);
         let whole = resized(&frame, &kept);
         self.bytes_after += whole.len();

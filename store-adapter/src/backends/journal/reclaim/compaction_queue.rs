@@ -1,4 +1,6 @@
-//! The queue of compaction requests for a shard's background rewrite task.
+//! Queues log compaction requests ([`Rewrite`]) for the background task of a shard, whose
+//! partitions share one journal. The task takes all requests together, so that one rewrite of a
+//! file serves them all.
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;

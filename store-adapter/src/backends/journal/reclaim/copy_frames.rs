@@ -1,4 +1,5 @@
-//! The copy step of a rewrite: validates the old file's live frames and encodes the new file.
+//! The copy step of rewriting a journal file without its obsolete batches. Each batch is in a frame
+//! whose checksum depends on its position, so live frames are verified and then encoded again.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -12,7 +13,8 @@ use crate::backends::journal::format::payload::CommitPayload;
 use crate::ids::LogId;
 use crate::volume::VolumeError;
 
-/// One log's live extents in one file. `start` is the log start offset.
+/// The byte ranges (extents) of one file that hold a log's batches from its log start offset,
+/// `start`, on. Frames of other logs may be in between.
 #[derive(Debug)]
 pub(super) struct LiveExtents {
     pub(super) log: LogId,
@@ -90,11 +92,12 @@ pub(super) fn copy_live_frames(
 #[derive(Debug)]
 pub(super) struct FileEncoder {
     seed: Seed,
-    /// File position of the buffer `buffer`.
+    /// File position at which `buffer` starts.
     pub(super) position: u64,
     pub(super) buffer: BytesMut,
     /// Bytes of file header at the start of `buffer`; zero after the first group commit.
     head: usize,
+    /// CRC of the frame checksums in the current group commit.
     crc: u32,
     frames: u32,
     pub(super) index: FileIndex,
@@ -135,9 +138,11 @@ impl FileEncoder {
         if self.frames > 0 {
             let payload = CommitPayload {
                 crc: self.crc,
+                // Only replay checks end offsets, and a rewritten file is never replayed.
                 ends: Vec::new(),
             };
             let payload = payload.encode();
+            // A commit frame holds the group commit's start position and its number of frames.
             let commit = Frame {
                 payload_len: u32::try_from(payload.len()).unwrap_or(u32::MAX),
                 base: i64::try_from(start + self.head as u64).unwrap_or(i64::MAX),

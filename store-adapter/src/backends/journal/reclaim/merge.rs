@@ -1,9 +1,10 @@
-//! Merges consecutive small journal files into one.
+//! Merges consecutive small files of a shard's journal, which many partition logs share, into one.
 //!
-//! A log's last batches, or a filler batch left by compaction, can keep a file referenced forever,
-//! so small files would accumulate. A merge rewrites the first file of a run with the live batches
-//! of all of them, and deletes the others after the rename. Like any file, the result covers one
-//! contiguous range of LSNs and one contiguous range of offsets per log.
+//! A log's last batches, or an empty *filler* batch left by compaction, can keep a file referenced
+//! forever, so small files would accumulate. A merge rewrites the first file of a run with the live
+//! batches of all of them, and deletes the others after the rename. Like any file, the result
+//! covers one contiguous range of log sequence numbers, and one contiguous range of offsets per
+//! log.
 //!
 //! Until the others are deleted, batches exist in two files, and recovery uses the earlier one
 //! (`index_logs`). So the others must not be compacted once the merged file may be in place:
@@ -32,11 +33,11 @@ use crate::store::{CompactionFilter, Retained, StoreError, StoredBatch};
 /// The outcome of a merge, sent to the writer.
 #[derive(Debug)]
 pub(crate) struct MergeResult {
-    /// The target file, on which [`Command::Retain`] took a reference.
+    /// The target file, on which [`Command::RetainFile`] took a reference.
     pub(super) into: FileId,
     /// The files merged into it; empty if the merge failed.
     pub(super) from: Vec<FileId>,
-    /// Each log's segment in the merged file.
+    /// Each log's offset range and size in the merged file.
     pub(super) logs: Vec<(LogId, Segment)>,
 }
 
@@ -45,6 +46,7 @@ pub(crate) struct MergeResult {
 struct DropFillers;
 
 impl CompactionFilter for DropFillers {
+    /// Returns the part of `batch` to keep. Tests can plant a bug that drops every batch.
     fn sift(&self, batch: &StoredBatch) -> Retained {
         match BatchHeader::read(&batch.bytes) {
             Ok(header) if is_filler(&header) || planted(Fault::JoinedNotWhole) => Retained::Nothing,
@@ -55,7 +57,7 @@ impl CompactionFilter for DropFillers {
 
 impl Rewriter {
     /// Merges one run of small files, if there is one. Returns whether a retry is needed. Fails
-    /// only if the shard was closed or lost.
+    /// only if the shard was closed or has a new owner.
     ///
     /// Sets `in_doubt` to the target file if the outcome is unknown. Until [`Self::undo_merge`]
     /// resolves that, no file of the shard may be compacted or merged.
@@ -101,7 +103,7 @@ impl Rewriter {
     }
 
     /// Undoes a merge with an unknown outcome by rewriting its target with only its own batches.
-    /// Returns whether no such merge remains. Fails only if the shard was closed or lost.
+    /// Returns whether no such merge remains. Fails only if the shard was closed or taken over.
     pub(super) async fn undo_merge(
         &self,
         skipped: &mut SkippedFiles,
@@ -152,7 +154,7 @@ impl Rewriter {
         }
     }
 
-    /// Reports the merge's outcome to the writer. Fails only if the shard was closed or lost.
+    /// Reports the outcome to the writer. Fails only if the shard was closed or has a new owner.
     async fn finish_merge(
         &self,
         into: FileId,

@@ -1,8 +1,9 @@
 //! Reads the live data of closed files for a rewrite, reading each byte about once.
 //!
-//! The extents of concurrently written logs overlap, so reading log by log would read a file with
-//! fifty such logs fifty times. Instead, this module reads a few MiB (a *window*) and returns its
-//! extents grouped by log, which also improves the locality of the rewritten file.
+//! An extent is a byte range that holds one log's batches, interleaved with those of other logs.
+//! The extents of concurrently written logs thus overlap, and reading log by log would read a file
+//! with fifty such logs fifty times. Instead, this module reads a few MiB (a *window*) and returns
+//! its extents grouped by log, which also improves the locality of the rewritten file.
 
 use std::ops::Range;
 

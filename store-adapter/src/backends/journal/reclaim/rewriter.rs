@@ -1,10 +1,10 @@
 //! Reclaims disk space by rewriting closed journal files with only their live batches.
 //!
-//! A file that no log references is simply deleted. Any other file is rewritten once less than half
-//! of it is live. The complete, synced copy replaces it in one rename under the shard's claim. File
-//! and offset order is therefore preserved, a crash leaves either the old or the new file, and a
-//! fenced owner changes nothing. Rewrites run in the background, one file at a time, for at most
-//! half of the time.
+//! The partition logs of a shard share its files. A file that no log references is simply deleted;
+//! any other is rewritten once less than half of it is live. The complete, synced copy (the draft)
+//! replaces it in one rename, which needs this broker's ownership claim. File and offset order is
+//! therefore preserved, a crash leaves either the old or the new file, and a fenced owner changes
+//! nothing. Rewrites run in the background, one file at a time, for at most half of the time.
 //!
 //! Compaction rewrites files the same way, filtering the batches of some logs. It pauses only to
 //! keep to its byte limit.
@@ -39,7 +39,7 @@ use crate::volume::owned::{Claim, Draft, OwnedError};
 const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Delay before a retry after an error.
 const RETRY: Duration = Duration::from_secs(5);
-/// Buffered bytes at which a rewrite writes a group commit, checked after each read window.
+/// Buffered bytes at which a rewrite writes a group commit, checked after each chunk of input.
 const COMMIT_BYTES: usize = 1 << 20;
 
 /// The background task that rewrites, compacts and merges the files of one shard.
@@ -128,7 +128,8 @@ impl Rewriter {
     }
 
     /// Runs one pass of compaction, space reclamation and merging. Returns whether a retry is
-    /// needed. Fails only if the shard was closed or lost.
+    /// needed. `in_doubt` is the target file of a merge whose outcome is unknown. Fails only with
+    /// [`RewriteError::Closed`].
     async fn run_pass(
         &self,
         skipped: &mut SkippedFiles,
@@ -151,7 +152,7 @@ impl Rewriter {
     }
 
     /// Rewrites the files that are mostly garbage. Returns whether a retry is needed. Fails only if
-    /// the shard was closed or lost.
+    /// the shard was closed or has a new owner.
     pub(super) async fn reclaim_space(
         &self,
         skipped: &mut SkippedFiles,
@@ -222,7 +223,8 @@ impl Rewriter {
         self.replace_unfiltered(id, &live).await
     }
 
-    /// Checks that there is free space for a copy of `kept` bytes that replaces `len` bytes.
+    /// Checks that there is free space for a copy of `live_bytes` that replaces `len` bytes. Only a
+    /// copy that frees enough may use the whole disk reserve.
     pub(super) async fn check_space(&self, kept: u64, len: u64) -> Result<(), RewriteError> {
         let Ok(space) = self.files.volume().space().await else {
             return Ok(());
@@ -247,7 +249,7 @@ impl Rewriter {
     }
 
     /// Replaces the first of the consecutive `files` with the live batches of all of them, filtered
-    /// by `filters`. Returns each log's segment in the new file.
+    /// by `filters`. Returns each log's offset range and size (its segment) in the new file.
     pub(super) async fn replace(
         &self,
         files: &[FileId],
@@ -290,8 +292,8 @@ impl Rewriter {
         FileHeader::decode(id, &bytes).map_err(|_| RewriteError::Corrupt(id))
     }
 
-    /// Returns each log's live extents in `id`. The trims and deletions that made the rest obsolete
-    /// are durable on return (`INV-S5`).
+    /// Returns the byte ranges (extents) of each log's live batches in `id`. The trims and
+    /// deletions that made the rest obsolete are durable on return (`INV-S5`).
     pub(super) async fn live_extents(&self, id: FileId) -> Result<Vec<LiveExtents>, RewriteError> {
         let index = self.files.index(id).await?;
         let mut all = Vec::new();
@@ -380,13 +382,14 @@ impl Rewriter {
         let len = bytes.len() as u64;
         counters.rewritten_bytes.fetch_add(len, Ordering::Relaxed);
         draft.file().write_at(position, &[bytes]).await?;
+        // Tests can plant a bug that skips this sync.
         if !planted(Fault::DraftNotSynced) {
             draft.file().sync_data().await?;
         }
         self.throttle(pace, len).await
     }
 
-    /// Filters the next read window into `out`. Returns `false` if no window is left.
+    /// Filters the next few MiB of input (a window) into `out`. Returns `false` if none is left.
     pub(super) async fn copy_window(
         &self,
         windows: &mut Windows<'_>,
@@ -419,6 +422,7 @@ impl Rewriter {
         }
     }
 
+    /// Renames `draft` over the first of `files`, and switches readers to it.
     async fn install(
         &self,
         files: &[FileId],
@@ -452,8 +456,7 @@ impl Rewriter {
                 let logs = index.logs.iter();
                 let logs = logs.filter_map(|(log, all)| Some((*log, Segment::of(id, all)?)));
                 let logs: Vec<_> = logs.collect();
-                // After a merge the writer updates the segments, because it holds the file
-                // refcounts.
+                // After a merge the writer does this, because it holds the file refcounts.
                 if others.is_empty() {
                     self.update_segments(&logs);
                 }

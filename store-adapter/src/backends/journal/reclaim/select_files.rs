@@ -1,5 +1,5 @@
-//! Measures the garbage in a shard's journal files, and chooses the files to roll, rewrite or
-//! merge.
+//! Chooses the journal files to roll, rewrite or merge. The partition logs of a shard share its
+//! files, so retention and topic deletion leave files that are part live data and part garbage.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -28,15 +28,15 @@ pub(crate) struct ReclaimState {
     pub(crate) wake: Notify,
     /// The active file. Every published change is in its group commits or its checkpoint.
     pub(crate) current: Mutex<Arc<dyn VolumeFile>>,
-    /// Bytes written to the active file after its checkpoints.
+    /// Bytes written to the active file after the metadata checkpoints at its start.
     pub(crate) written: AtomicU64,
     /// Cancelled when the writer stops.
     pub(crate) stopped: CancellationToken,
 }
 
 impl ReclaimState {
-    /// Creates the state for the new active file `current`, and triggers a first pass over the
-    /// recovered files.
+    /// Creates the state for a new active file, and wakes the rewriter to check the recovered
+    /// files.
     pub(crate) fn new(current: Arc<dyn VolumeFile>) -> Self {
         let garbage = Self {
             wake: Notify::new(),
@@ -80,7 +80,7 @@ impl Rewriter {
         }
     }
 
-    /// Whether the volume is too full for appends.
+    /// Whether the disk is too full for appends.
     pub(super) fn is_volume_full(&self) -> bool {
         self.config.space.as_ref().is_some_and(SpaceWatch::is_full)
     }

@@ -1,6 +1,8 @@
-//! Chooses the base file, where replay of a shard's catalog starts. This is the newest file that
-//! starts with an intact checkpoint, or a later file whose corrupt checkpoint the local index can
-//! replace.
+//! Chooses the base file: the journal file where recovery starts to replay.
+//!
+//! The writer starts each file with a checkpoint of all partition logs' metadata, so this is
+//! normally the newest file with an intact one. The broker's local index may hold a later copy (the
+//! *hint*), which shortens the replay and can replace a corrupt checkpoint.
 
 use super::file_scan::FileScan;
 use super::local_index::Hint;
@@ -45,12 +47,12 @@ impl Base {
         }
     }
 
-    /// Whether the base file has a later owner epoch than `source`.
+    /// Whether the base file was written by a later owner of the journal than `source` was.
     pub(crate) fn supersedes(&self, source: &Source) -> bool {
         self.file.is_some_and(|base| source.id.epoch < base.epoch)
     }
 
-    /// Whether `source` is included in the replay of the catalog.
+    /// Whether `source` is included in the replay.
     pub(crate) fn replays(&self, source: &Source) -> bool {
         self.file.is_none_or(|base| source.id >= base)
     }
@@ -71,7 +73,8 @@ pub(crate) async fn find(sources: &[Source], hint: Option<Hint>) -> Result<Base,
     };
     let later = intact.is_none_or(|intact| hint.file > intact);
     let replaces_checkpoint = later && contains_hint(source, &hint).await?;
-    // The hint's log creation LSNs follow the original header; a reconstructed one has other LSNs.
+    // The hint's log sequence numbers follow the file's original header, so they do not match a
+    // header that was reconstructed after corruption.
     let usable = replaces_checkpoint || Some(hint.file) == intact && !source.is_rebuilt();
     Ok(Base {
         file: if replaces_checkpoint {
@@ -108,9 +111,10 @@ async fn newest_checkpoint(sources: &[Source]) -> Result<Option<FileId>, StoreEr
     Ok(None)
 }
 
-/// Rejects the shard if the replay would include a rewritten file, which no longer records trims
-/// and deletions. A file is rewritten only after a later file has a durable checkpoint, so that
-/// checkpoint must be corrupt. The error names `newest`, the file in `newest.json`, if possible.
+/// Fails if the replay would include a file that was rewritten to reclaim space, and so no longer
+/// records log start offsets and deletions. A file is rewritten only after a later file has a
+/// durable checkpoint, so that checkpoint must be corrupt. The error names `newest`, the file in
+/// `newest.json`, if possible.
 pub(crate) fn reject_rewritten(
     sources: &[Source],
     base: &Base,

@@ -1,4 +1,5 @@
-//! The result of reading one journal file during recovery.
+//! The result of reading one journal file during recovery: where its valid data ends, and where
+//! each partition log's batches are. A cleanly closed file stores that index in its footer.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,8 @@ pub(crate) struct FileScan {
     pub(crate) index: FileIndex,
     /// Size in bytes of an incomplete write at the end of the file.
     pub(crate) torn_bytes: u64,
-    /// The last commit frame, if the file has no footer and its index should be stored locally.
+    /// The last group commit, if the file has no footer and its index should be stored locally. A
+    /// stored index is used only if the file still ends with this commit.
     pub(super) index_anchor: Option<Anchor>,
     /// Whether the file is corrupt. A corrupt file is never deleted.
     pub(crate) corrupt: bool,
@@ -56,8 +58,8 @@ impl FileScan {
         files.add(self.id, self.closed, Some(index));
     }
 
-    /// Saves the index of a file without a footer in the local index. Call before
-    /// [`FileScan::register`].
+    /// Saves the index of a file without a footer in the broker's local database, so that it need
+    /// not be scanned again. Call before [`FileScan::register`].
     pub(crate) fn save_index(&self, local: &dyn IndexStore) {
         if let Some(anchor) = self.index_anchor {
             apply(local, &[put_file_index(self.id, anchor, &self.index)]);

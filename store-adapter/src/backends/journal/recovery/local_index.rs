@@ -1,19 +1,20 @@
-//! The local index, which lets recovery avoid scanning the whole journal.
+//! The local index: a key-value cache on the broker's own disk, which lets recovery avoid scanning
+//! the whole journal. Each shard (set of partition logs) has its own journal and its own keys.
 //!
 //! The index is only a hint (`INV-S4`) and never the only copy of any data. Each value has a
-//! checksum, and a checkpoint is trusted only if the journal contains the commit frame that it
-//! names. If an entry is missing, stale or corrupt, recovery scans the journal instead. The
-//! housekeeping task writes the index, so it never delays an acknowledgement.
+//! checksum, and a checkpoint is trusted only if the journal contains the commit frame (the end of
+//! a group commit) that it names. If an entry is missing, stale or corrupt, recovery scans the
+//! journal instead. The housekeeping task writes the index, so it never delays an acknowledgement.
 //!
 //! Every key starts with a letter and the shard ID (4 bytes, big endian):
 //!
 //! - `k`: the checkpoint: a file, the position and CRC of a commit frame in it, and the count and
 //!   checksum total of the `p` and `i` entries.
 //! - `p` + log: the log's catalogue entry (name, offsets and epochs) as of the checkpoint.
-//! - `i` + file + log: the log's extents in the checkpoint's file.
+//! - `i` + file + log: the byte ranges (extents) of the log's batches in the checkpoint's file.
 //! - `s` + file: the index of a closed file that has no footer, and its last commit frame.
 //!
-//! A file is encoded as its owner epoch (4 and 8 bytes) and sequence number (8 bytes).
+//! A file is encoded as its writer's fencing epoch (4 and 8 bytes) and sequence number (8 bytes).
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -49,7 +50,7 @@ pub enum IndexChange {
 /// block, so call them only from I/O tasks.
 pub trait IndexStore: Send + Sync + Debug + 'static {
     /// Opens the index. Called before any other method, and again whenever a shard is opened. Does
-    /// not poll the volume.
+    /// not access the journal's files.
     ///
     /// # Errors
     /// If the index must not be used at all, for example because another process has locked it.
@@ -144,16 +145,16 @@ impl Anchor {
     }
 }
 
-/// A loaded checkpoint: the shard's table of logs and one file's index, as of a group commit.
+/// A loaded checkpoint, from which replay can resume.
 #[derive(Debug)]
 pub(crate) struct Hint {
     /// The file that contains the group commit.
     pub(crate) file: FileId,
     /// The group commit's last frame.
     pub(crate) anchor: Anchor,
-    /// The table of logs as of `anchor`.
+    /// Every log's metadata as of `commit_ref`.
     pub(crate) table: Table,
-    /// The file's index up to `anchor`.
+    /// The file's index up to `commit_ref`.
     pub(crate) index: FileIndex,
 }
 
@@ -267,6 +268,7 @@ impl Checkpointer {
         if self.out_of_sync && !changes.all {
             return Ok(());
         }
+        // Stays set if any step below fails.
         self.out_of_sync = true;
         let mut batch = Vec::new();
         if changes.all {
@@ -403,6 +405,7 @@ pub(crate) fn load(store: &dyn IndexStore, shard: ShardId) -> Result<Option<Hint
     }))
 }
 
+/// Decodes the `k` value. The digests are those of the `p` and the `i` entries.
 fn decode_checkpoint(
     shard: ShardId,
     mut body: &[u8],

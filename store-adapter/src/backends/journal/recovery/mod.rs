@@ -1,4 +1,4 @@
-//! Recovery: replaying the journal when a shard opens, and the local index that shortens it.
+//! Recovery: replaying a journal when a broker opens it, and the local index that shortens replay.
 
 pub(super) mod base_file;
 pub(super) mod file_scan;

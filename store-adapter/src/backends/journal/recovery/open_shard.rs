@@ -1,5 +1,6 @@
-//! Shard recovery: claims the shard, replays its journal, syncs the files and seals them. A file's
-//! seal is its final length, recorded in `seals.json`.
+//! Recovers a shard: one journal, shared by many partition logs. Claims ownership with an epoch
+//! that fences earlier owners, replays the journal, syncs the files and seals them. A file's seal
+//! is its final length, recorded in `seals.json`.
 //!
 //! Order matters:
 //!
@@ -88,7 +89,7 @@ impl ActiveFile {
 pub(crate) struct RecoveredShard {
     /// This broker's claim on the shard.
     pub(crate) claim: Arc<Claim>,
-    /// The catalog: the shard's logs and their offsets.
+    /// The shard's logs and their offsets.
     pub(crate) table: Table,
     /// The location of each log's batches.
     pub(crate) indexes: BTreeMap<LogId, LogIndex>,
@@ -213,6 +214,7 @@ async fn recover(
     let ids: Vec<FileId> = ids.into_iter().filter(|id| *id != own).collect();
     let seals = read_seals(&claim, request.shard).await?;
     let sources = open_sources(volume, &ids, &seals, request.committed_lens).await?;
+    // Replay starts at the newest file with a usable checkpoint of the catalogue.
     let base = base_file::find(&sources, load_hint(request)).await?;
     let newest = newest_file::reject_missing(&claim, request.shard, &sources, base.file).await?;
     base_file::reject_rewritten(&sources, &base, newest)?;
@@ -226,7 +228,7 @@ async fn recover(
             if !orphan && !source.has_vanished().await {
                 source.reject_corrupt_header().await?;
             }
-            // Made by an owner that never used it, or that was fenced before it did.
+            // Created by an owner that never used it, or that was fenced before it did.
             dead.push(source.id);
             continue;
         }
@@ -360,6 +362,7 @@ async fn make_durable(
             let Some((start, end)) = scan.unsynced else {
                 continue;
             };
+            // `planted` enables a deliberate bug, only in tests of the simulation's checks.
             if planted(Fault::TailNotSynced) {
                 continue;
             }
@@ -380,8 +383,8 @@ async fn make_durable(
     work.await.map_err(|error| volume_error(&error))
 }
 
-/// Keeps only each log's live segments in `indexes`, and marks logs with an offset gap as corrupt.
-/// Returns the number of logs that reference each file.
+/// Drops the files without live batches from each log's index, and marks logs with an offset gap as
+/// corrupt. Returns the number of logs that reference each file.
 pub(crate) fn index_logs(
     shard: ShardId,
     table: &mut Table,
@@ -394,6 +397,7 @@ pub(crate) fn index_logs(
             return false;
         };
         let is_live = |segment: &Segment| {
+            // Batches from before the log's creation belong to a deleted log with the same ID.
             let after_create = ends
                 .get(&segment.file)
                 .is_some_and(|end| *end > entry.create_lsn);
@@ -443,7 +447,7 @@ async fn init_active(
 
 /// Writes the header and checkpoints of a new file, and syncs the file and its directory.
 ///
-/// The checkpoint is written twice so that one flipped bit cannot destroy the catalog, which
+/// The checkpoint is written twice so that one flipped bit cannot destroy the catalogue, which
 /// earlier files no longer hold once they are rewritten. The first copy is synced before the second
 /// is written, so an invalid copy followed by a valid one is corruption, not a torn write.
 pub(crate) async fn init_file(

@@ -1,6 +1,8 @@
 //! Reads a journal file one group commit at a time, and distinguishes a torn tail from corruption.
+//! A group commit is a run of checksummed frames. Its last, the commit frame, holds the run's start
+//! position in `base` and its frame count in `last_delta`.
 //!
-//! - If the data length is known, from a seal or the next file's header, the file holds only
+//! - If an earlier recovery or the next file's header recorded the data length, the file holds only
 //!   complete group commits, so any invalid frame is corruption.
 //! - Otherwise invalid frames are a torn tail, unless the commit frame of a *later* group commit
 //!   follows. Group commits are synced in order, so everything before that one was once durable.
@@ -19,11 +21,11 @@ use crate::backends::journal::format::payload::CommitPayload;
 use crate::ids::LogId;
 use crate::volume::{VolumeError, VolumeFile};
 
-/// Copies of the catalog at the start of a file. Files from earlier versions have one.
+/// Copies of the catalogue (all logs' metadata) that start a file. Earlier versions wrote one.
 pub(crate) const CHECKPOINTS: usize = 2;
 /// Size of the read buffer in bytes.
 const WINDOW: usize = 1 << 20;
-/// Size in bytes of the commit frame that ends a checkpoint.
+/// Size in bytes of the commit frame that ends a checkpoint: a header and a CRC.
 const CATALOGUE_END: u64 = FRAME_HEADER_LEN as u64 + 4;
 
 /// A valid frame and its position.
@@ -58,7 +60,7 @@ impl ScannedCommit {
         self.has_catalogue() && self.corrupt_at.is_none()
     }
 
-    /// Whether the frames form a complete catalog.
+    /// Whether the frames form a complete catalogue: numbered from 0, with none left to follow.
     fn has_catalogue(&self) -> bool {
         let frames = self.frames.iter().map(|found| &found.frame);
         let whole = frames
@@ -151,7 +153,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Resumes the scan after the group commit that `anchor` ends.
+    /// Resumes the scan after the given group commit.
     pub(crate) fn resume_after(self, anchor: Anchor) -> Self {
         Self {
             position: anchor.end,
@@ -226,6 +228,7 @@ impl<'a> Scanner<'a> {
                 }
             }
         }
+        // No complete group commit starts here. Apply the rules in the module documentation.
         let ended = commit.frames.is_empty() && (at >= self.limit || self.is_footer(at).await?);
         let in_order = !self.unsynced || self.commits < CHECKPOINTS;
         let later = !ended && (self.exact || self.has_later_commit(at).await?);
@@ -279,7 +282,7 @@ impl<'a> Scanner<'a> {
         Ok(false)
     }
 
-    /// Collects the frames of `round` that survive the corruption at `at`, and moves past `round`.
+    /// Collects the frames of `commit` that survive the corruption at `at`, and moves past it.
     async fn salvage(
         &mut self,
         mut at: u64,
@@ -320,7 +323,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Finds the first valid frame at or after `at`; only commit frames if `commits` is set.
+    /// Finds the first valid frame at or after `at`, searching byte by byte.
     async fn find(
         &mut self,
         mut at: u64,

@@ -1,9 +1,10 @@
-//! The local index, implemented on sled with one database, one tree and only small values.
+//! The local index, a cache that speeds up journal recovery, implemented on sled with one database,
+//! one tree and only small values.
 //!
-//! sled 0.34 does not survive power loss and panics on corrupt data, so every call is guarded.
-//! After any error or panic, the database is renamed to `index.bad-<n>` and replaced with an empty
-//! one, and recovery scans the journal instead. Only this module accesses the index directory,
-//! which is local and not part of the volume. All calls except `open` block and belong in I/O
+//! sled 0.34 does not survive power loss and panics on corrupt data. After any error or panic, the
+//! database is therefore quarantined as `index.bad-<n>` and replaced with an empty one, and
+//! recovery scans the journal instead. Only this module accesses the index directory, which is
+//! local and not part of the shared data volume. All calls except `open` block and belong in I/O
 //! tasks.
 
 use std::fs::{File, TryLockError};
@@ -39,7 +40,7 @@ enum OpenError {
 /// An index in a local directory.
 #[derive(Debug)]
 pub struct SledIndex {
-    /// Serializes `open`: shards open concurrently, and only the first may take the lock file.
+    /// Serializes `open`: journals open concurrently, and only the first may take the lock file.
     opening: tokio::sync::Mutex<()>,
     env: Env,
     dir: PathBuf,
@@ -72,7 +73,7 @@ fn close(db: Option<sled::Db>) {
 
 impl SledIndex {
     /// An index in `dir`. [`IndexStore::open`] creates the directory if needed and opens the
-    /// database when the first shard opens.
+    /// database when the first journal opens.
     pub fn new(env: Env, dir: impl Into<PathBuf>) -> Self {
         Self {
             opening: tokio::sync::Mutex::default(),
@@ -83,7 +84,7 @@ impl SledIndex {
     }
 
     /// Opens the database unless it is already open, waiting up to [`LOCK_WAIT`] for its locks. A
-    /// database that sled cannot open is moved aside.
+    /// database that sled cannot open is quarantined.
     async fn open_once(&self) -> Result<(), IndexError> {
         let _one_at_a_time = self.opening.lock().await;
         if self.open.lock().is_some() {
@@ -107,7 +108,7 @@ impl SledIndex {
         Ok(())
     }
 
-    /// Runs `call`. After an error or panic, moves the database aside and opens an empty one.
+    /// Runs `call`. After an error or panic, quarantines the database and opens an empty one.
     fn guarded<T>(
         &self,
         call: impl FnOnce(&sled::Db) -> Result<T, sled::Error>,
@@ -204,7 +205,7 @@ async fn lock(env: &Env, dir: &Path, until: Duration) -> Result<File, IndexError
     }
 }
 
-/// Opens the database. If that fails, moves it aside and retries once with an empty one.
+/// Opens the database. If that fails, quarantines it and retries once with an empty one.
 fn open_or_set_aside(dir: &Path) -> Result<sled::Db, OpenError> {
     for _ in 0..2 {
         let path = dir.join("index");

@@ -1,9 +1,9 @@
-//! Reads a shard's journal files during recovery, and determines which count and how long each is.
+//! Reads a journal's files during recovery, and determines which are valid and how long each is.
 //!
-//! A file's length comes from, in order of preference: its *seal*, the length recorded by the next
-//! owner; this process's record of a file whose fsync failed; the header of the next file of the
-//! same owner epoch. An epoch's unsealed last file is read up to its last complete group commit. A
-//! rewritten file was complete when it was renamed, so its size overrides any earlier seal.
+//! Each successive owner of the journal writes its own files, under its *epoch*. A file's length is
+//! the first known of: its size, if it was rewritten (it was complete when renamed); its *seal*,
+//! which the next owner records; this process's record of a failed fsync; the header of the epoch's
+//! next file. An epoch's unsealed last file is read up to its last complete group commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +26,6 @@ use crate::volume::{Volume, VolumeError, VolumeFile};
 /// A journal file found during recovery.
 #[derive(Debug)]
 pub(crate) struct Source {
-    /// The file's ID.
     pub(crate) id: FileId,
     volume: Arc<dyn Volume>,
     /// The file's size before the first read. A fenced writer may still be appending past it.
@@ -40,7 +39,6 @@ pub(crate) struct Source {
     missed_seal: bool,
     /// The data length, if this process or the next file's header recorded it.
     pub(crate) data_len: Option<u64>,
-    /// Whether it is the last file of its epoch.
     pub(crate) last_of_epoch: bool,
     /// The first log sequence number (LSN) of the next file, of any epoch, if its header is valid.
     next_lsn: Option<u64>,
@@ -185,22 +183,20 @@ impl Source {
         bare && (self.last_of_epoch || self.data_len == Some(0) || self.size == 0)
     }
 
-    /// Whether the file is part of the journal even though a later owner has opened the shard.
+    /// Whether the file remains part of the journal after a later owner has taken over.
     pub(crate) fn is_inherited(&self) -> bool {
         self.seal.is_some() || self.missed_seal
     }
 
-    /// Whether the file has been deleted. The previous process may still be deleting obsolete
-    /// files.
+    /// Whether the file is gone. The previous process may still be deleting obsolete files.
     pub(crate) async fn has_vanished(&self) -> bool {
         let opened = self.volume.open(&path(self.id)).await;
         opened.is_err_and(|error| error.is_not_found())
     }
 
-    /// Fails if the header is corrupt although the file was used. The header and initial
-    /// checkpoints are durable before any other write, so a later group commit proves that a header
-    /// existed. The affected logs are unknown, so the shard stays offline and the file is left
-    /// unchanged.
+    /// Fails, changing nothing, if the header is corrupt although the file was used: the affected
+    /// logs are unknown. The header and initial checkpoints are durable before any other write, so
+    /// a later group commit proves that a header existed.
     pub(crate) async fn reject_corrupt_header(&self) -> Result<(), StoreError> {
         if self.header.is_some() || self.size <= FILE_HEADER_LEN as u64 {
             return Ok(());
@@ -257,12 +253,12 @@ impl Source {
         self.header.is_some_and(|header| header.rewritten.is_some())
     }
 
-    /// Whether the stored header is corrupt and [`Source::header`] was reconstructed.
+    /// Whether the stored header is corrupt and [`SourceFile::header`] was reconstructed.
     pub(crate) fn is_rebuilt(&self) -> bool {
         self.rebuilt
     }
 
-    /// Whether the file contains the group commit that ends with `anchor`.
+    /// Whether the file contains the given group commit.
     pub(crate) async fn contains(&self, anchor: Anchor) -> Result<bool, StoreError> {
         self.contains_in(&*self.open().await?, anchor).await
     }
@@ -355,7 +351,8 @@ impl Source {
     }
 }
 
-/// Reads one file's index. With `replay`, also replays the file into the shard's table of logs.
+/// Reads one file's index: from its footer, the `local` cache, or a scan. With `replay`, always
+/// scans, to rebuild the logs' metadata, and resumes from `hint` if possible.
 pub(crate) async fn read_source(
     source: &Source,
     replay: Option<&mut Replay>,

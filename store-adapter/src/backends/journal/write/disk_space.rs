@@ -1,5 +1,5 @@
-//! Disk space for the writer: preallocates journal files, and keeps appends out of the volume's
-//! reserve, which operations that reclaim space depend on.
+//! Disk space for the journal's writer: preallocates files, and keeps appends out of the *reserve*.
+//! That is free space left on the data volume because reclaiming space must first copy live data.
 
 use super::writer::{Writer, WriterDeps};
 use crate::backends::embedded::queue::Queued;
@@ -12,7 +12,7 @@ const PREALLOCATE_STEP: u64 = 8 << 20;
 
 impl WriterDeps {
     /// Limits the journal file size on a small volume, so that a rewrite fits in the reserve.
-    /// Applies only to the automatic reserve, [`Reserve::Part`].
+    /// Applies only if the reserve is derived from the volume's size ([`Reserve::Part`]).
     pub(crate) async fn fit_files_to_volume(&mut self) {
         if self.config.reserve == Reserve::Part
             && let Ok(space) = self.files.volume().space().await

@@ -1,8 +1,9 @@
-//! Plans and encodes one group commit: commands become frames, and frames become bytes.
+//! Plans and encodes one group commit. Queued commands are validated against the catalogue (each
+//! partition log's offsets and leader epoch) and become journal entries (frames), then bytes.
 //!
 //! Planning does no I/O. Frames are sorted by log, so that a log's batches are contiguous in the
-//! file. Each log's own order is preserved. An atomic group of operations that spans several logs
-//! is a barrier: it keeps its position, and nothing moves across it.
+//! file. Each log's own order is preserved. An atomic write that spans several logs is a barrier:
+//! it keeps its position, and nothing moves across it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::{SmallVec, smallvec};
@@ -22,7 +23,7 @@ use crate::store::{Append, LogState, Op, StoreError};
 /// A batch's records are copied next to its header up to this many bytes, where a copy is cheaper
 /// than another buffer in the vectored write.
 const COPY_MAX: usize = 2 << 10;
-/// Bytes of catalog entries after which a checkpoint starts a new frame.
+/// Bytes of catalogue entries after which a checkpoint starts a new frame.
 const CHECKPOINT_PART: usize = 1 << 20;
 
 /// A frame's payload.
@@ -43,7 +44,7 @@ struct Unit {
 /// A reply that is held until the group commit is durable.
 #[derive(Debug)]
 pub(crate) enum Pending {
-    /// For an atomic group of operations, a create or a delete.
+    /// For an atomic write, a create or a delete.
     Done(Reply<()>),
     /// For an acquire, which returns the log's state.
     Acquired(LogId, Reply<LogState>),
@@ -63,7 +64,7 @@ impl Pending {
 #[derive(Debug)]
 pub(crate) struct Plan {
     units: Vec<Unit>,
-    /// The catalog changes to publish once it is durable.
+    /// The catalogue changes to publish once it is durable.
     pub(crate) staged: Staged,
     /// The replies to send once it is durable.
     pub(crate) pending: Vec<Pending>,
@@ -97,7 +98,7 @@ impl Plan {
         self.units.is_empty()
     }
 
-    /// Validates `queued` against `table` and the staged changes, then adds or rejects it.
+    /// Validates `queued` against `catalogue` and the staged changes, then adds or rejects it.
     /// `failed_until` gives, for a log, the number of the last command that must fail because an
     /// earlier write failed (INV-P3).
     pub(crate) fn add(
@@ -119,6 +120,7 @@ impl Plan {
             }
             Command::Create(log, name, reply) => {
                 if self.staged.get(table, log).is_none() {
+                    // `encode` sets the log sequence number, once the frame has a position.
                     let entry = Entry::new(name.as_str().into(), 0);
                     self.staged.set(log, Some(entry));
                     let frame = Frame::new(Kind::Create, log);
@@ -163,6 +165,7 @@ impl Plan {
                     Err(StoreError::Unsupported("replacing stored batches")),
                 );
             }
+            // The writer runs these outside group commits.
             Command::Close(reply)
             | Command::Roll(reply)
             | Command::Retain(_, reply)
@@ -228,6 +231,7 @@ impl Plan {
         Ok(())
     }
 
+    /// Makes `epoch` the log's leader epoch, which fences older leaders.
     fn acquire(&mut self, table: &Table, log: LogId, epoch: LeaderEpoch) -> Result<(), StoreError> {
         let entry = self.staged.change(table, log)?;
         if let Some(error) = &entry.corruption {
@@ -272,13 +276,13 @@ impl Plan {
         out.finish(self.staged.ends())
     }
 
-    /// Sorts the units by log, without moving any across a unit that spans several logs.
+    /// Sorts the frame groups by log, without moving any across a group that spans several logs.
     fn sort_by_log(&mut self) {
         for run in self
             .units
             .chunk_by_mut(|a, b| a.log.is_some() && b.log.is_some())
         {
-            // A stable sort preserves each log's order. Cached keys avoid moving the large units
+            // A stable sort preserves each log's order. Cached keys avoid moving the large groups
             // repeatedly.
             run.sort_by_cached_key(|unit| unit.log);
         }
@@ -300,7 +304,8 @@ fn append_frame(append: Append) -> (Frame, Body) {
     (frame, Body::Batch(append.batch))
 }
 
-/// Encodes the checkpoint that starts a file: a group commit that holds the whole catalog.
+/// Encodes the checkpoint that starts a file: a group commit that holds the whole catalogue. Each
+/// frame carries its index and the number that follow, so that recovery detects a lost one.
 pub(crate) fn checkpoint(table: &Table, seed: Seed, start: u64) -> Encoded {
     let mut parts = vec![BytesMut::new()];
     for (log, entry) in table {
@@ -333,7 +338,7 @@ pub(crate) fn checkpoint(table: &Table, seed: Seed, start: u64) -> Encoded {
     out.finish(Vec::new())
 }
 
-/// Encodes the footer, the only frame outside a group commit.
+/// Encodes the footer, which holds a closed file's index: the only frame outside a group commit.
 pub(crate) fn footer(payload: Bytes, seed: Seed, position: u64) -> Vec<Bytes> {
     let frame = Frame {
         payload_len: u32::try_from(payload.len()).unwrap_or(u32::MAX),
@@ -365,6 +370,7 @@ impl Encoder {
             .clone()
             .map(|(_, body)| FRAME_HEADER_LEN + arena_len(body));
         let count = frames.count();
+        // The commit frame holds a 4-byte CRC, and 28 bytes for each log's ID and end offset.
         let commit = FRAME_HEADER_LEN + 4 + count * 28;
         Self {
             seed,
@@ -402,6 +408,7 @@ impl Encoder {
         self.position += frame.len();
     }
 
+    /// Appends the commit frame, which records the start position and the number of frames.
     fn finish(mut self, ends: Vec<(LogId, i64)>) -> Encoded {
         let payload = CommitPayload {
             crc: self.crc,

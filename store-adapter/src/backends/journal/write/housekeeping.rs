@@ -1,5 +1,6 @@
-//! A shard's housekeeping task, for work that must not delay acknowledgements: syncing footers,
-//! deleting unused files and checkpointing the local index.
+//! A journal's background task, for work that must not delay acknowledgements: syncing footers (the
+//! indexes of closed files), deleting unused files, and checkpointing the broker's local index,
+//! which shortens recovery.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,14 +39,14 @@ struct PendingDelete {
     id: FileId,
     /// Synced before the deletion, so that the change that freed this file is durable (`INV-S5`).
     sync_first: Option<Arc<dyn VolumeFile>>,
-    /// The bytes that the deletion frees; set once the file is unregistered from [`Files`].
+    /// The bytes that the deletion frees; set once the file is unregistered from [`JournalFiles`].
     freed: Option<u64>,
     /// Whether a failed deletion has been logged.
     logged: bool,
 }
 
-/// Runs jobs in order until the channel closes. Sets `needs_full` when the next index checkpoint
-/// must include every log.
+/// Runs jobs in order until the channel closes. Sets `needs_all_logs` when the next index
+/// checkpoint cannot be incremental.
 pub(crate) async fn run(
     files: Arc<Files>,
     clock: Arc<dyn Clock>,

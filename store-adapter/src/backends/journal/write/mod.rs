@@ -1,4 +1,4 @@
-//! The write path: a shard's writer, group commits, file rolls and disk space checks.
+//! The write path: a journal's writer task, group commits, file rolls and disk space checks.
 
 mod disk_space;
 pub(super) mod group_commit;

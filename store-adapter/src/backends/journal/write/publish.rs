@@ -1,4 +1,5 @@
-//! Publishes a finished group commit to readers and the local index, and acknowledges its commands.
+//! The journal writer's last step of a group commit: makes it visible to readers, acknowledges its
+//! commands, and deletes the files that it made obsolete.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,16 +19,19 @@ use crate::backends::journal::shard::{Log, Shard};
 use crate::ids::LogId;
 use crate::store::{LogState, StoreError};
 
-/// Maximum bytes written before a checkpoint of the local index is due.
+/// Maximum bytes written between checkpoints of the broker's local index, which shorten recovery.
 const CHECKPOINT_BYTES: u64 = 16 << 20;
 
 impl Writer {
+    /// Applies `plan` to the writer's catalogue of logs and to the readers' view of them. `encoded`
+    /// is `None` if nothing had to be written.
     pub(super) async fn publish(&mut self, plan: Plan, encoded: Option<Encoded>) {
         let mut dead = Vec::new();
         let mut freed = false;
         let changes = plan.staged.into_changes();
         for (id, change) in &changes {
             let replaced = match (self.table.get(id), change) {
+                // A different creation position means that the log was deleted and created again.
                 (Some(before), Some(after)) => before.create_lsn != after.create_lsn,
                 (before, _) => before.is_some(),
             };
@@ -43,6 +47,7 @@ impl Writer {
                 self.deps.registry.insert([log]);
             }
         }
+        // Index the batches before the end offsets advance, so that readers can find them.
         if let Some(encoded) = encoded {
             self.index_commit(&encoded, &changes);
             self.current.position += encoded.len;
@@ -96,6 +101,7 @@ impl Writer {
         self.dirty_bytes = 0;
         let logs = dirty.into_iter().map(|id| {
             let change = self.table.get(&id).zip(self.logs.get(&id));
+            // The log's metadata and its byte ranges in the active file; `None` if it was deleted.
             let change = change.map(|(entry, log)| {
                 let extents = log.index.read().active.clone();
                 (to_catalogue(id, entry), extents)
@@ -129,6 +135,7 @@ impl Writer {
         unreferenced(&mut self.refs, sealed)
     }
 
+    /// Adds the position of each appended batch to its log's index.
     fn index_commit(&self, commit: &Encoded, changes: &BTreeMap<LogId, Option<Entry>>) {
         let current = &self.current;
         for run in commit.appends.chunk_by(|a, b| a.0.log == b.0.log) {
@@ -142,11 +149,13 @@ impl Writer {
             };
             let mut index = log.index.write();
             for (frame, position) in run {
+                // An earlier batch belongs to a deleted log with the same ID.
                 if current.first_lsn.saturating_add(*position) > entry.create_lsn {
                     index.add(current.id, frame, *position);
                 }
             }
         }
+        // Batches that were just written can be sent to consumers without a CRC check (INV-S4).
         let now = self.deps.env.clock.monotonic();
         self.deps
             .files

@@ -1,4 +1,6 @@
-//! Rolls the writer to a new journal file, and closes the last file at shutdown.
+//! Rolls the writer of a shard (a journal shared by many partition logs) to a new file, and closes
+//! the last file at shutdown. Only closed files can be deleted or compacted. A cleanly closed file
+//! gets its index as a footer, so that it need not be scanned.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,8 +22,8 @@ use crate::volume::VolumeError;
 use crate::volume::owned::OwnedError;
 
 impl Writer {
-    /// Starts the next file and closes the current one. On failure, the current file is unchanged.
-    /// After a failed group commit, the new header seals the old file at its last durable commit
+    /// Starts the next file and closes the active one. On failure, the active file is unchanged.
+    /// The new header records the old file's valid length, which excludes a failed group commit
     /// (INV-S3).
     pub(super) async fn roll(&mut self) -> Result<(), VolumeError> {
         let old = self.current.id;
@@ -68,6 +70,7 @@ impl Writer {
             footer: false,
         };
         if std::mem::take(&mut self.must_roll) {
+            // A failed write may still reach the position where the footer would go.
             self.footerless.insert(old);
         } else if let Some(len) = write_footer(&before, &index).await {
             closed = ClosedFile { len, footer: true };
@@ -83,7 +86,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Rolls unless the current file is empty, so that all batches so far are in closed files.
+    /// Rolls unless the active file is empty, so that all batches so far are in closed files.
     pub(super) async fn roll_if_used(&mut self, reply: Reply<()>) {
         let outcome = match self.current.written() {
             0 => Ok(()),
@@ -92,8 +95,9 @@ impl Writer {
         respond(reply, outcome.map_err(|error| volume_error(&error)));
     }
 
-    /// Records the new file in `newest.json`. If the outcome is unknown, the file can be neither
-    /// used nor deleted, so the shard closes and the next recovery resolves it.
+    /// Records the new file in `newest.json`, so that recovery can detect its loss. This needs the
+    /// broker's ownership claim. If the outcome is unknown, the file can be neither used nor
+    /// deleted, so the shard closes and the next recovery resolves it.
     async fn record_newest(&self, id: FileId) -> Result<(), VolumeError> {
         let error = match newest_file::record(&self.claim, id).await {
             Ok(()) => return Ok(()),
@@ -135,7 +139,7 @@ impl Writer {
         })
     }
 
-    /// The index of the current file.
+    /// The index of the active file: the byte ranges (extents) of each log's batches.
     fn active_index(&self) -> FileIndex {
         let logs = self
             .logs
@@ -174,7 +178,7 @@ impl Writer {
     }
 }
 
-/// Writes the footer after the data of `current`, without a sync. Returns the footer's end
+/// Writes the footer after the data of `active`, without a sync. Returns the footer's end
 /// position, or `None` if the write failed.
 async fn write_footer(current: &ActiveFile, index: &FileIndex) -> Option<u64> {
     let position = current.position;

@@ -1,8 +1,9 @@
-//! A shard's writer: group-commits the queued commands, publishes the result and acknowledges them.
+//! The writer task of a shard: one journal, shared by many partition logs so that one fdatasync
+//! serves them all. It group-commits queued commands, publishes the result and acknowledges them.
 //!
 //! There is no linger timer: a group commit holds the commands queued during the previous one. Only
-//! the writer changes the catalog of logs, and readers see only its published state. It holds no
-//! lock while it writes or syncs.
+//! the writer changes the catalogue (each log's offsets and leader epoch), and readers see only its
+//! published state. It holds no lock while it writes or syncs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,6 +58,7 @@ pub(crate) struct WriterDeps {
 pub(crate) struct Writer {
     pub(crate) deps: WriterDeps,
     pub(crate) shard: Arc<Shard>,
+    /// This broker's ownership of the shard. Checking it fails once another owner has taken over.
     pub(super) claim: Arc<Claim>,
     /// State shared with the rewriter, which reclaims disk space.
     pub(crate) reclaim: Arc<ReclaimState>,
@@ -67,7 +69,7 @@ pub(crate) struct Writer {
     pub(crate) refs: BTreeMap<FileId, usize>,
     /// For each log with a failed write, the number of the last command that must also fail.
     failed: BTreeMap<LogId, u64>,
-    /// The current file may hold a failed group commit, so the writer must roll before the next.
+    /// The active file may hold a failed group commit, so the writer must roll before the next.
     pub(super) must_roll: bool,
     /// Files whose data length is recorded only in the next file's header.
     pub(super) footerless: BTreeSet<FileId>,
@@ -117,7 +119,7 @@ impl Writer {
         }
     }
 
-    /// Creates the rewriter, which reclaims the shard's disk space until [`ReclaimState::ended`].
+    /// Creates the rewriter, which reclaims the shard's disk space until [`ReclaimState::stopped`].
     pub(crate) fn rewriter(&self) -> Rewriter {
         Rewriter {
             env: self.deps.env.clone(),
@@ -131,11 +133,12 @@ impl Writer {
         }
     }
 
-    /// Deletes the unused files `dead`, then executes commands until the shard is closed.
+    /// Deletes `unused_files`, then executes commands until the shard is closed.
     pub(crate) async fn run(mut self, dead: Vec<FileId>) {
         self.remove_files(dead).await;
         loop {
             let config = &self.deps.config;
+            // In configuration and metric fields, a `round` is a group commit.
             let (groups, bytes) = (config.round_groups, config.round_bytes);
             let mut commands = self.shard.queue.take(groups, bytes).await;
             if commands.is_empty() {
@@ -151,6 +154,7 @@ impl Writer {
                 Some(Command::Roll(reply)) => self.roll_if_used(reply).await,
                 Some(Command::Retain(id, reply)) => self.retain_file(id, reply),
                 Some(Command::ApplyMerge(merged, reply)) => self.apply_merge(merged, reply).await,
+                // Only the kv store sends any other standalone command.
                 Some(other) => other.reject(StoreError::NotFound),
             }
         }
@@ -187,7 +191,7 @@ impl Writer {
             && self.shard.check().is_ok()
             && let Err(error) = self.roll().await
         {
-            // The current file can keep growing, and the next group commit retries the roll. A full
+            // The active file can keep growing, and the next group commit retries the roll. A full
             // disk is reported elsewhere, so it needs no warning here.
             if matches!(error, VolumeError::NoSpace { .. }) {
                 tracing::debug!(%error, "failed to roll to a new journal file");
@@ -283,6 +287,7 @@ impl Writer {
     /// Checks that this broker still owns the shard, retrying on I/O errors. Runs after the sync
     /// and before the acknowledgement (INV-S1).
     async fn check_claim(&self) -> Result<(), OwnedError> {
+        // A deliberate bug, which only tests of the simulation enable.
         if planted(Fault::NoClaimCheck) {
             return Ok(());
         }
@@ -299,6 +304,8 @@ impl Writer {
         }
     }
 
+    /// Closes the shard after a failed ownership check. If the group commit was `written`, the next
+    /// owner may or may not recover it, so its outcome is uncertain.
     fn lost_claim(&self, pending: Vec<Pending>, error: &OwnedError, written: bool) {
         let fenced = *error == OwnedError::Stale;
         let shard_error = match owned_error(error) {
